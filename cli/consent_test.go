@@ -90,11 +90,11 @@ func (d *destructible) Rotate(_ context.Context, _ string, _ bool, progress func
 	return d.change(true, progress)
 }
 
-func (*destructible) CanShutOut(context.Context, string) (adminapi.Revocation, error) {
+func (*destructible) CheckRevoke(context.Context, string) (adminapi.Revocation, error) {
 	return adminapi.Revocation{}, nil
 }
 
-func (d *destructible) ShutOut(_ context.Context, name string, progress func(string)) error {
+func (d *destructible) RevokePeer(_ context.Context, name string, progress func(string)) error {
 	return d.change(name == "b", progress)
 }
 

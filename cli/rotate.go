@@ -115,13 +115,13 @@ func (r *revokeCommand) Run(ctx context.Context, root *grammar, std stdio.Stream
 		Plan:     func() error { return planRevocation(ctx, root.local(), node, std.Out) },
 		Question: "Revoke " + node + "?",
 		Apply: func() error {
-			return root.local().ShutOut(ctx, node, func(line string) { fmt.Fprintln(std.Out, line) })
+			return root.local().RevokePeer(ctx, node, func(line string) { fmt.Fprintln(std.Out, line) })
 		},
 	})
 }
 
 func planRevocation(ctx context.Context, peer *adminapi.Client, node string, out io.Writer) error {
-	revocation, err := peer.CanShutOut(ctx, node)
+	revocation, err := peer.CheckRevoke(ctx, node)
 	if err != nil && !errors.Is(err, adminapi.ErrUnknownCall) {
 		return err
 	}

@@ -115,8 +115,8 @@ func audit(t *testing.T, c *cluster, peer int) map[string]cis.Result {
 	return results
 }
 
-// peerShutOut revokes one of two peers, with everything that it knows.
-func peerShutOut(t *testing.T, c *cluster) {
+// peerRevoked revokes one of two peers, with everything that it knows.
+func peerRevoked(t *testing.T, c *cluster) {
 	mine, thief := c.Peers[0], c.Peers[1]
 	for _, peer := range c.Peers {
 		if peer.Pid() != 0 && peer != mine {

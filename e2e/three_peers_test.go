@@ -57,7 +57,7 @@ func TestThreePeers(t *testing.T) {
 		{"the lost peer comes back", lostPeerReturns},
 		{"the meta leader is lost", metaLeaderLost},
 		{"a peer leaves", peerLeaves},
-		{"a stolen peer is shut out", peerShutOut},
+		{"a stolen peer is revoked", peerRevoked},
 	} {
 		if !t.Run(step.name, func(t *testing.T) { step.test(t, c) }) {
 			c.show(t)

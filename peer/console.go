@@ -43,8 +43,9 @@ func (s *server) reached() reachedNodes {
 // withConsole adds the web UI's query endpoints and the remote admin API to the API, and returns a handler that serves the web UI in front of it.
 func (s *server) withConsole(ctx context.Context, nodes reachedNodes) http.Handler {
 	s.console = console.New(ctx, console.Config{
-		Name: s.Self.Name, Host: s.host, Records: s.records, Past: s.history, Rights: s.api, Access: s.api.Access(), Cluster: s.adminServices.state,
-		Nodes: nodes, Unseal: s.api.Unseal, Admin: s.consoleAdmin(), Releases: s.releases, Manual: s.Config.Manual, Log: s.log,
+		Name: s.Self.Name, Host: s.host, Records: s.records, History: s.history, Rights: s.api, Access: s.api.Access(),
+		Cluster: s.adminServices.state,
+		Nodes:   nodes, Unseal: s.api.Unseal, Admin: s.consoleAdmin(), Releases: s.releases, Manual: s.Config.Manual, Log: s.log,
 	})
 	s.api.ServeAnswers(s.console)
 	admin := s.adminServices

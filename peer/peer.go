@@ -256,7 +256,7 @@ func (p *Peer) serve(ctx context.Context, group *errgroup.Group, socket net.List
 	p.server.Store(server)
 	p.adminServices.self.Serve(&adminserver.Serving{
 		API: server.api, Client: server.client, Node: server.node, Backups: server.backups, Kernel: server.drift, Folders: server.dirs,
-		Edge: &server.edge, Past: server.history.Archive, Copies: server.volumeAgent, VolumeFiles: server.files, Objects: server.console,
+		Edge: &server.edge, History: server.history.Archive, Copies: server.volumeAgent, VolumeFiles: server.files, Objects: server.console,
 		Registry: server.registry, Nodes: server.volumeNodes(),
 	})
 	balancer.Serve(server.node)

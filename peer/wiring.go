@@ -81,7 +81,7 @@ func (s *server) apiConfig(cluster *pki.Cluster, nodes reachedNodes) api.Config 
 		PeerName: s.Self.Name, AdvertiseAddress: s.Endpoint(), ServiceCIDR: cluster.ServiceCIDR, SecondServiceCIDR: s.second.Services,
 		PodCIDRs: []netip.Prefix{cluster.ClusterCIDR, s.second.Pods},
 		Keys:     keys.Of(cluster),
-		Nodes:    nodes, Past: s.history, KeepDeleted: s.keepDeleted(),
+		Nodes:    nodes, History: s.history, KeepDeleted: s.keepDeleted(),
 		AuditLog: s.Config.AuditLog(), Logger: s.log,
 		Access: clusterAccess{s}, Metrics: alerts.Collector(s.adminServices.state.Scraped), More: &s.edge, Profiling: s.Config.Profiling,
 		BuiltinCRDs: s.builtinCRDs(), NodeDeletionWarnings: s.adminServices.maintenance.NodeDeletionWarnings,

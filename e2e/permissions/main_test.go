@@ -56,7 +56,7 @@ func TestMain(m *testing.M) {
 		archive := &history.Archive{Dir: config.AuditLog + ".history", Replicas: config.Host, Log: config.Logger}
 		archive.SetLimits(history.Limits{Age: time.Hour, Bytes: 1 << 30})
 		past = &history.Reader{Host: config.Host, Archive: archive, Members: hosts{}}
-		config.Past = past
+		config.History = past
 		config.Nodes = hosts{}
 	}, func(c *apitest.Cluster, client kubernetes.Interface) {
 		cluster = c
@@ -178,7 +178,7 @@ func serve(t *testing.T) string {
 		Records: records.New(cluster.Host, time.Now), WithoutPreviews: func() []string { return nil },
 	}))(t)
 	ui := console.New(t.Context(), console.Config{
-		Name: "here", Host: cluster.Host, Records: records.New(cluster.Host, time.Now), Past: past, Rights: server, Access: server.Access(),
+		Name: "here", Host: cluster.Host, Records: records.New(cluster.Host, time.Now), History: past, Rights: server, Access: server.Access(),
 		Cluster: hosts{}, Nodes: hosts{}, Releases: releases, Manual: os.DirFS("../../docs"), Unseal: server.Unseal, Log: log,
 		Admin: console.Admin{
 			Settings:     hosts{}.List,

@@ -76,7 +76,7 @@ func TestMain(m *testing.M) {
 		archive := &history.Archive{Dir: config.AuditLog + ".history", Replicas: config.Host, Log: config.Logger}
 		archive.SetLimits(history.Limits{Age: time.Hour, Bytes: 1 << 30})
 		past = &history.Reader{Host: config.Host, Archive: archive, Members: alone{}}
-		config.Past, config.KeepDeleted = past, func(context.Context) time.Duration { return time.Duration(keepDeleted.Load()) }
+		config.History, config.KeepDeleted = past, func(context.Context) time.Duration { return time.Duration(keepDeleted.Load()) }
 	}, func(c *apitest.Cluster, client kubernetes.Interface) {
 		cluster, admin = c, client
 		past.Archive.Keep()

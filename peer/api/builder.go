@@ -156,7 +156,7 @@ func (b *builder) basics() error {
 	b.generic.BuildHandlerChainFunc = func(api http.Handler, c *genericapiserver.Config) http.Handler {
 		api = mountGroup(diagnose.Group, &b.server.answers, overTime{
 			now:    b.aggregation.before(limitYAML(b.stores.long.Before(api))),
-			stored: api, past: b.config.Past, clock: b.config.Host.Now, may: b.server.May,
+			stored: api, past: b.config.History, clock: b.config.Host.Now, may: b.server.May,
 		})
 		api = beforeAdmin(&b.server.admin, b.server.guests.Before(api))
 		api = mountGroup(releaseapi.Group, &b.server.releases, api)

@@ -61,8 +61,8 @@ type Config struct {
 	// metrics API is not served.
 	Nodes Nodes
 
-	// Past serves requests for a point in the history. If it is nil, they are refused.
-	Past Past
+	// History serves requests for a point in the history. If it is nil, they are refused.
+	History History
 
 	// NodeDeletionWarnings describes the data that exists only on a node. If it is nil, deleting a Node gives no warnings.
 	NodeDeletionWarnings func(ctx context.Context, node string) []string

@@ -25,8 +25,8 @@ import (
 	"shoal/peer/state/history"
 )
 
-// Past is the history from which the API reads earlier states.
-type Past interface {
+// History is the history from which the API reads earlier states.
+type History interface {
 	State(ctx context.Context, scope history.Scope, at store.Revision) ([]store.KV, error)
 	Namespaces(ctx context.Context) (history.Namespaces, error)
 	// Kept reports whether the cluster keeps a history. If not, the authors of changes are not recorded.
@@ -36,7 +36,7 @@ type Past interface {
 // overTime is a filter in front of the API. It serves requests for a point in the history, and records the author of each write.
 type overTime struct {
 	now, stored http.Handler // the whole API, and the part that is served from the store
-	past        Past
+	past        History
 	clock       func() store.Revision
 	may         func(context.Context, authorizer.Attributes) bool
 }
@@ -102,7 +102,7 @@ func (o overTime) servePast(w http.ResponseWriter, r *http.Request, info *reques
 	if err != nil {
 		return apierrors.NewBadRequest(err.Error())
 	}
-	past := &storage.Past{At: history.End(at)}
+	past := &storage.PointInTime{At: history.End(at)}
 	if err := o.authorizePast(r.Context(), info, past.At); err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (o overTime) servePast(w http.ResponseWriter, r *http.Request, info *reques
 	}
 	w.Header().Set(moment.Header, at.UTC().Format(time.RFC3339Nano))
 	only := &pastOnly{ResponseWriter: w, past: past}
-	o.stored.ServeHTTP(only, r.WithContext(storage.WithPast(r.Context(), past)))
+	o.stored.ServeHTTP(only, r.WithContext(storage.WithPointInTime(r.Context(), past)))
 	if only.present {
 		return noPast(info)
 	}
@@ -160,7 +160,7 @@ func noPast(info *request.RequestInfo) error {
 // pastOnly suppresses a response that was produced without reading the history, as those of the metrics API are.
 type pastOnly struct {
 	http.ResponseWriter
-	past           *storage.Past
+	past           *storage.PointInTime
 	begun, present bool
 }
 

@@ -34,7 +34,7 @@ func (s *Server) OnBehalfOf(u user.Info) *rest.Config {
 // Errors: collect's; a *storage.ConflictError if an object changed meanwhile; apierrors.IsTimeout if the outcome is unknown.
 func (s *Server) Transact(ctx context.Context, author string, collect func(context.Context) error) error {
 	tx := storage.NewTransaction()
-	if s.config.Past != nil && s.config.Past.Kept() {
+	if s.config.History != nil && s.config.History.Kept() {
 		tx.SignAs(author)
 	}
 	if err := errors.Join(collect(storage.WithTransaction(ctx, tx)), ctx.Err()); err != nil {

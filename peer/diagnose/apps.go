@@ -144,7 +144,7 @@ func (x *appIndex) addReleases(revisions []*revision) {
 	order.By(revisions, func(a, b **revision) int { return (*b).release.Revision - (*a).release.Revision })
 	for _, r := range revisions {
 		key := Ref{Namespace: r.Namespace, Name: r.release.Name}
-		if r.release.State == "" || x.apps[key] != nil || x.Past && r.release.Committed.After(x.At) {
+		if r.release.State == "" || x.apps[key] != nil || x.Historical && r.release.Committed.After(x.At) {
 			continue
 		}
 		app := &App{Namespace: key.Namespace, Name: key.Name, Release: &r.release}

@@ -58,7 +58,7 @@ func (p *Snapshot) NotFound(ref Ref) string {
 	case kind != nil:
 		message = fmt.Sprintf("the cluster %s no %s %q", p.tense("has", "had"), kind.Name, ref.Name)
 	}
-	if p.Past {
+	if p.Historical {
 		return message + " at that time"
 	}
 	if p.Partial {

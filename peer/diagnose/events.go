@@ -105,7 +105,7 @@ func (e *evaluation) subjectOf(event *corev1.Event) (Ref, bool) {
 	switch {
 	case slices.Contains(covered[ref.Kind], event.Reason), strings.HasSuffix(ref.Kind, "Route") && event.Reason == "ParentNotFound":
 		return ref, false
-	case !e.Past && (event.Reason == "ReleaseFailed" || event.Reason == "RollbackFailed") && event.Source.Component == "releases":
+	case !e.Historical && (event.Reason == "ReleaseFailed" || event.Reason == "RollbackFailed") && event.Source.Component == "releases":
 		return ref, false // the history has no records of releases
 	case o == nil: // a kind that is not in the snapshot is taken to exist; another group may have a kind of the same name
 		kind := kinds[ref.Kind]

@@ -146,7 +146,7 @@ func (p *Snapshot) Overview(beside Beside) *Overview {
 
 // tense chooses between the wording for the present and for history.
 func (p *Snapshot) tense(now, past string) string {
-	if p.Past {
+	if p.Historical {
 		return past
 	}
 	return now

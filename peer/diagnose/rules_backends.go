@@ -308,7 +308,7 @@ func (e *evaluation) workloadFailure(w *workload, only *corev1.Pod) *finding {
 // gatewaysText says what the gateways know about a route without a problem.
 func (e *evaluation) gatewaysText() string {
 	switch nodes := e.Backends.Unreported; {
-	case e.Past:
+	case e.Historical:
 		return "The history does not have the gateways' failures."
 	case len(nodes) > 0 && e.may(Nodes, ""):
 		return "Failed connections may be missing: the gateway on " + join(nodes) + " did not report."

@@ -20,8 +20,8 @@ import (
 // Snapshot is the cluster at one point in time, or the part of it that a user may see. A snapshot and its objects are immutable.
 type Snapshot struct {
 	At time.Time
-	// Past says that the snapshot is from history.
-	Past bool
+	// Historical says that the snapshot is from history.
+	Historical bool
 	Observed
 	*content
 	may Rights
@@ -59,7 +59,7 @@ func NewSnapshot(objects map[string]feed.Object, at time.Time, past bool) *Snaps
 			c.objects[revisions] = append(c.objects[revisions], objects[key])
 		}
 	}
-	return &Snapshot{At: at, Past: past, content: c, may: func(*Kind, string) bool { return true }}
+	return &Snapshot{At: at, Historical: past, content: c, may: func(*Kind, string) bool { return true }}
 }
 
 // Later is the same snapshot at a later time, until which no object has changed.
@@ -81,7 +81,7 @@ func (p *Snapshot) Within(may Rights) *Snapshot {
 	if whole {
 		part = p.content
 	}
-	seen := &Snapshot{At: p.At, Past: p.Past, Observed: p.Observed, content: part, may: may, whole: cmp.Or(p.whole, p.content)}
+	seen := &Snapshot{At: p.At, Historical: p.Historical, Observed: p.Observed, content: part, may: may, whole: cmp.Or(p.whole, p.content)}
 	seen.Conditions = nil
 	return seen
 }

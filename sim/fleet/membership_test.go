@@ -55,7 +55,7 @@ var operations = []operation{
 	{name: "delete", midway: "is deleted", change: -1, host: hostA, prepare: crashB, run: deleteNodeB},
 	{name: "revoke", midway: "replicas", change: -1, rotatesKeys: true, host: hostA,
 		run: func(ctx context.Context, t *trial, step func(string)) error {
-			return t.admin(t.a).ShutOut(ctx, t.b.Name, step)
+			return t.admin(t.a).RevokePeer(ctx, t.b.Name, step)
 		}},
 	{name: "set-trust", midway: "replicas", change: -1, rotatesKeys: true, host: hostB,
 		run: func(ctx context.Context, t *trial, step func(string)) error {

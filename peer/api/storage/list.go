@@ -56,8 +56,8 @@ func (s *Storage) GetList(ctx context.Context, key string, opts kstorage.ListOpt
 	if list, ok := listObj.(*unstructured.UnstructuredList); ok {
 		sink.version = list.GetAPIVersion()
 	}
-	if past := pastOf(ctx); past != nil {
-		return s.listPast(ctx, past, prefix, sink, listObj)
+	if past := pointInTimeOf(ctx); past != nil {
+		return s.listAt(ctx, past, prefix, sink, listObj)
 	}
 	sink.unreadable.collect = s.markCorrupt
 	var rev store.Revision

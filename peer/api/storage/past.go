@@ -19,8 +19,8 @@ import (
 // WithheldAnnotation marks objects from the history of which only the name is kept.
 const WithheldAnnotation = "shoal.io/withheld"
 
-// Past is the point in the history at which one request's reads are served.
-type Past struct {
+// PointInTime is the point in the history at which one request's reads are served.
+type PointInTime struct {
 	At store.Revision
 	// Read lists the keys with a prefix as they were at that point. namespace is the keys' namespace, if the prefix names one. An empty
 	// value means that the object is withheld.
@@ -32,17 +32,17 @@ type Past struct {
 }
 
 type (
-	pastKey   struct{}
-	authorKey struct{}
+	pointInTimeKey struct{}
+	authorKey      struct{}
 )
 
-// WithPast makes a context's reads use a point in the history.
-func WithPast(ctx context.Context, past *Past) context.Context {
-	return context.WithValue(ctx, pastKey{}, past)
+// WithPointInTime makes a context's reads use a point in the history.
+func WithPointInTime(ctx context.Context, past *PointInTime) context.Context {
+	return context.WithValue(ctx, pointInTimeKey{}, past)
 }
 
-func pastOf(ctx context.Context) *Past {
-	past, _ := ctx.Value(pastKey{}).(*Past)
+func pointInTimeOf(ctx context.Context) *PointInTime {
+	past, _ := ctx.Value(pointInTimeKey{}).(*PointInTime)
 	return past
 }
 
@@ -61,8 +61,8 @@ func signed(ctx context.Context, tx store.Transaction) (_ store.Transaction, bef
 	return tx, 1
 }
 
-// readPast calls take for each object that existed at a key, or under it if the key ends with a slash.
-func (s *Storage) readPast(ctx context.Context, past *Past, key string, into func() runtime.Object, take func(runtime.Object)) error {
+// readAt calls take for each object that existed at a key, or under it if the key ends with a slash.
+func (s *Storage) readAt(ctx context.Context, past *PointInTime, key string, into func() runtime.Object, take func(runtime.Object)) error {
 	namespace, _ := s.keys.namespace(key)
 	list, err := past.Read(ctx, key, namespace, s.keys.namespaced)
 	if err != nil {
@@ -103,19 +103,19 @@ func (s *Storage) withheld(kv store.KV, object runtime.Object) error {
 	return nil
 }
 
-func (s *Storage) getPast(ctx context.Context, past *Past, key string, opts kstorage.GetOptions, out runtime.Object) error {
+func (s *Storage) getAt(ctx context.Context, past *PointInTime, key string, opts kstorage.GetOptions, out runtime.Object) error {
 	found := false
-	err := s.readPast(ctx, past, key, func() runtime.Object { return out }, func(runtime.Object) { found = true })
+	err := s.readAt(ctx, past, key, func() runtime.Object { return out }, func(runtime.Object) { found = true })
 	if err != nil || found {
 		return err
 	}
 	return s.deliver(ctx, key, store.KV{}, opts.IgnoreNotFound, out)
 }
 
-// listPast returns everything in one page, which the API allows for any limit.
-func (s *Storage) listPast(ctx context.Context, past *Past, key string, sink *listSink, list runtime.Object) error {
+// listAt returns everything in one page, which the API allows for any limit.
+func (s *Storage) listAt(ctx context.Context, past *PointInTime, key string, sink *listSink, list runtime.Object) error {
 	sink.items.Set(reflect.MakeSlice(sink.items.Type(), 0, 0))
-	err := s.readPast(ctx, past, key, sink.place, func(object runtime.Object) {
+	err := s.readAt(ctx, past, key, sink.place, func(object runtime.Object) {
 		if matched, err := sink.predicate.Matches(object); err != nil || !matched {
 			sink.giveBack()
 		}

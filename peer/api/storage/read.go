@@ -29,8 +29,8 @@ func (s *Storage) Get(ctx context.Context, key string, opts kstorage.GetOptions,
 	if tx := transactionOf(ctx); tx != nil {
 		return s.getPending(ctx, tx, key, opts, out)
 	}
-	if past := pastOf(ctx); past != nil {
-		return s.getPast(ctx, past, key, opts, out)
+	if past := pointInTimeOf(ctx); past != nil {
+		return s.getAt(ctx, past, key, opts, out)
 	}
 	minimum, err := s.minimum(opts.ResourceVersion)
 	if err != nil {

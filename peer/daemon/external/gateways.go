@@ -160,8 +160,8 @@ type gatewayPeer struct {
 	client kubernetes.Interface
 }
 
-// Certifying implements gateway.Peer and acme.Cluster.
-func (p gatewayPeer) Certifying(ctx context.Context) (setting.ACMEConfig, error) {
+// ACME implements gateway.Peer and acme.Cluster.
+func (p gatewayPeer) ACME(ctx context.Context) (setting.ACMEConfig, error) {
 	return setting.ACME.Get(ctx, p.edge.Records)
 }
 

@@ -58,8 +58,8 @@ type Config struct {
 
 // Peer is the peer that a gateway belongs to.
 type Peer interface {
-	// Certifying says whether certificates that are missing are ordered.
-	Certifying(ctx context.Context) (setting.ACMEConfig, error)
+	// ACME says whether certificates that are missing are ordered.
+	ACME(ctx context.Context) (setting.ACMEConfig, error)
 	// Adopted says which classes of Ingresses are served that another controller had.
 	Adopted(ctx context.Context) (setting.IngressConfig, error)
 	// GatewaySettings are the trusted proxies, the default certificate and the like.
@@ -285,7 +285,7 @@ func (g *Gateway) sync(ctx context.Context) error {
 	cluster.Node, cluster.Taken, cluster.Objects = g.Proxy.Node(), g.taken(), needed{ask, g.Proxy, asked}
 	cluster.Domain = g.Domain
 	g.own(&cluster)
-	certifying, err := g.Peer.Certifying(ctx)
+	certifying, err := g.Peer.ACME(ctx)
 	if err != nil {
 		return err
 	}

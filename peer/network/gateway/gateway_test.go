@@ -75,7 +75,7 @@ func (quietPeer) Adopted(context.Context) (setting.IngressConfig, error) {
 func (quietPeer) GatewaySettings(context.Context) (setting.GatewayConfig, error) {
 	return setting.GatewayConfig{}, nil
 }
-func (quietPeer) Certifying(context.Context) (setting.ACMEConfig, error) {
+func (quietPeer) ACME(context.Context) (setting.ACMEConfig, error) {
 	return setting.ACMEConfig{}, nil
 }
 func (quietPeer) PortsChanged() {}

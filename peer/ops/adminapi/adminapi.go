@@ -298,12 +298,12 @@ type Calls struct {
 	}
 	Placements PlacementCalls
 	Keys       interface {
-		// States lists the keys that all peers share. Rotate replaces one; with finish, the one before it counts no more. ShutOut replaces all,
-		// and refuses a peer that knows them; CanShutOut says why it would not.
+		// States lists the keys that all peers share. Rotate replaces one; with finish, the previous key is no longer accepted. RevokePeer refuses a
+		// peer, and replaces all keys that it knows. CheckRevoke returns why RevokePeer would fail.
 		States(ctx context.Context) ([]Key, error)
 		Rotate(ctx context.Context, key string, finish bool, progress func(string)) error
-		ShutOut(ctx context.Context, peer string, progress func(string)) error
-		CanShutOut(ctx context.Context, peer string) (Revocation, error)
+		RevokePeer(ctx context.Context, peer string, progress func(string)) error
+		CheckRevoke(ctx context.Context, peer string) (Revocation, error)
 		// SetTrust makes a peer Trusted or a Guest. Without apply it says what it would do.
 		SetTrust(ctx context.Context, peer, trust string, apply bool, progress func(string)) error
 	}
@@ -318,7 +318,7 @@ type Calls struct {
 	}
 }
 
-// change is what Set, Recover, Backup, Hint, Rotate, ShutOut and SetTrust are asked for.
+// change is what Set, Recover, Backup, Hint, Rotate, RevokePeer and SetTrust are asked for.
 type change struct {
 	Name       string   `json:"name,omitempty"`
 	Value      string   `json:"value,omitempty"`

@@ -125,13 +125,13 @@ func (c *Client) Rotate(ctx context.Context, key string, finish bool, progress f
 	return c.change(ctx, keysPath, change{Name: key, Finish: finish}, progress)
 }
 
-// ShutOut refuses a peer for good and replaces every key that it knows.
-func (c *Client) ShutOut(ctx context.Context, peer string, progress func(string)) error {
+// RevokePeer refuses a peer for good and replaces every key that it knows.
+func (c *Client) RevokePeer(ctx context.Context, peer string, progress func(string)) error {
 	return c.change(ctx, shutOutPath, change{Name: peer}, progress)
 }
 
-// CanShutOut says why ShutOut would refuse a peer's name, nil if it would not. Errors: ErrUnknownCall of older peers.
-func (c *Client) CanShutOut(ctx context.Context, peer string) (revocation Revocation, err error) {
+// CheckRevoke returns why RevokePeer would refuse a peer's name, nil if it would not. Errors: ErrUnknownCall of older peers.
+func (c *Client) CheckRevoke(ctx context.Context, peer string) (revocation Revocation, err error) {
 	err = c.get(ctx, shutOutPath+"?"+url.Values{"peer": {peer}}.Encode(), &revocation)
 	return revocation, err
 }

@@ -160,10 +160,10 @@ func handleNode(mux *http.ServeMux, calls Calls) {
 			return keys.Rotate(ctx, c.Name, c.Finish, progress)
 		})
 		handleChange(mux, shutOutPath, func(ctx context.Context, c change, progress func(string)) error {
-			return keys.ShutOut(ctx, c.Name, progress)
+			return keys.RevokePeer(ctx, c.Name, progress)
 		})
 		mux.HandleFunc("GET "+shutOutPath, func(w http.ResponseWriter, r *http.Request) {
-			revocation, err := keys.CanShutOut(r.Context(), r.FormValue("peer"))
+			revocation, err := keys.CheckRevoke(r.Context(), r.FormValue("peer"))
 			answer(w, revocation, err)
 		})
 		handleChange(mux, trustPath, func(ctx context.Context, c change, progress func(string)) error {

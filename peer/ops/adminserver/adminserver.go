@@ -105,7 +105,7 @@ type Serving struct {
 	Objects interface {
 		Snapshot(ctx context.Context) (*diagnose.Snapshot, error)
 	}
-	Past interface{ Problems() []string }
+	History interface{ Problems() []string }
 	// Backups makes the cluster's own.
 	Backups *scheduler.Scheduler
 	// Kernel knows what others had taken away of what the peer has there, and Directories what is wrong with those of this host; both are nil on a

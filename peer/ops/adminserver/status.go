@@ -91,7 +91,7 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 		if serving.Copies != nil && len(serving.Copies.Strays()) > 0 {
 			out.Notes = append(out.Notes, problems.Strays.Say(strings.Join(serving.Copies.Strays(), ", ")))
 		}
-		for _, problem := range serving.Past.Problems() {
+		for _, problem := range serving.History.Problems() {
 			out.Notes = append(out.Notes, problems.History.Say(problem))
 		}
 	}

@@ -29,7 +29,7 @@ func (q *question) overview() (any, error) {
 	if status != nil {
 		beside.Shards = shardsOf(status)
 	}
-	if !seen.Past && q.mayMeasure("nodes", "") {
+	if !seen.Historical && q.mayMeasure("nodes", "") {
 		beside.Usage = q.nodeUsage(whole)
 	}
 	o := seen.Overview(beside)
@@ -112,7 +112,7 @@ func (q *question) having(has func(seen *diagnose.Snapshot) bool) (seen, whole *
 		if has(seen) {
 			return seen, whole, nil
 		}
-		if seen.Past || !again {
+		if seen.Historical || !again {
 			break
 		}
 		time.Sleep(redraw)

@@ -24,7 +24,7 @@ func (q *question) appSnapshots() (seen, live, whole *diagnose.Snapshot, err err
 	if seen, whole, err = q.snapshots(); err != nil {
 		return nil, nil, nil, err
 	}
-	if !seen.Past {
+	if !seen.Historical {
 		seen, _ = q.withConditions(seen)
 		return seen, seen, whole, nil
 	}
@@ -155,7 +155,7 @@ func (q *question) images() (any, error) {
 	}
 	const group = feed.Registry + imageapi.Group + "/"
 	namespace := q.query.Get("namespace")
-	stored, err := q.Past.State(q.ctx, history.Scope{Prefixes: []string{group}, Namespace: namespace}, q.Host.Now())
+	stored, err := q.History.State(q.ctx, history.Scope{Prefixes: []string{group}, Namespace: namespace}, q.Host.Now())
 	if err != nil {
 		return nil, err
 	}

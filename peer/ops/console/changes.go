@@ -60,7 +60,7 @@ func (q *question) changes() (any, error) {
 			return nil, apierrors.NewBadRequest(fmt.Sprintf("limit must be a number from 1 to %d", most))
 		}
 	}
-	noted, whole := q.Past.Changes(q.ctx, allObjects, history.End(since), history.End(until), true)
+	noted, whole := q.History.Changes(q.ctx, allObjects, history.End(since), history.End(until), true)
 	access, err := q.pastAccess()
 	if err != nil {
 		return nil, err
@@ -72,7 +72,7 @@ func (q *question) changes() (any, error) {
 	}
 	out := diagnose.Tell(noted, releases, q.within, limit)
 	out.Whole = whole.Time().Truncate(time.Second)
-	if founded, err := q.Past.Founded(q.ctx); err == nil && founded.After(out.Whole) {
+	if founded, err := q.History.Founded(q.ctx); err == nil && founded.After(out.Whole) {
 		out.Whole = founded
 	}
 	if !details {
@@ -84,7 +84,7 @@ func (q *question) changes() (any, error) {
 	for i, c := range out.Items {
 		if scope, after, upTo, some := c.Aftermath(); some {
 			reading.Go(func() error {
-				pods[i], _ = q.Past.Changes(q.ctx, scope, after, min(upTo, q.Host.Now()+store.Tick), false)
+				pods[i], _ = q.History.Changes(q.ctx, scope, after, min(upTo, q.Host.Now()+store.Tick), false)
 				return nil
 			})
 		}
@@ -103,20 +103,20 @@ func (q *question) differences() (any, error) {
 		return nil, err
 	}
 	asked := since
-	before, err := q.Past.State(q.ctx, allObjects, history.End(since))
+	before, err := q.History.State(q.ctx, allObjects, history.End(since))
 	// Each shard's history starts at its own time, and an error names the start of only one.
 	for gap := new(history.Unknown); errors.As(err, gap) && gap.Next.After(since) && !gap.Next.After(until); {
 		since = gap.Next
-		before, err = q.Past.State(q.ctx, allObjects, history.End(since))
+		before, err = q.History.State(q.ctx, allObjects, history.End(since))
 	}
 	if err != nil {
 		return nil, err
 	}
-	after, err := q.Past.State(q.ctx, allObjects, history.End(until))
+	after, err := q.History.State(q.ctx, allObjects, history.End(until))
 	if err != nil {
 		return nil, err
 	}
-	noted, _ := q.Past.Changes(q.ctx, allObjects, history.End(since), history.End(until), true)
+	noted, _ := q.History.Changes(q.ctx, allObjects, history.End(since), history.End(until), true)
 	access, err := q.pastAccess()
 	if err != nil {
 		return nil, err
@@ -127,7 +127,7 @@ func (q *question) differences() (any, error) {
 		out.Note = fmt.Sprintf("No history for %s: the diff starts at the oldest available state, %s.",
 			asked.UTC().Format(time.RFC3339), since.UTC().Format(time.RFC3339))
 	}
-	if founded, err := q.Past.Founded(q.ctx); err == nil && !since.After(founded) && q.Past.Kept() {
+	if founded, err := q.History.Founded(q.ctx); err == nil && !since.After(founded) && q.History.Kept() {
 		out.CountUnauthored()
 	}
 	return out, nil

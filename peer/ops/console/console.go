@@ -46,7 +46,7 @@ type Config struct {
 	Name    string
 	Host    *consensus.Host
 	Records *records.Records
-	Past    *history.Reader
+	History *history.Reader
 	Rights  interface {
 		May(ctx context.Context, what authorizer.Attributes) bool
 	}

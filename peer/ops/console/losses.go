@@ -82,7 +82,7 @@ func (q *question) objects(namespace string) (objects []impact.Object, err error
 	}
 	seen := map[string]bool{} // the first scope covers all shards if the namespace is unknown
 	for _, scope := range scopes {
-		stored, err := q.Past.State(q.ctx, scope, q.Host.Now())
+		stored, err := q.History.State(q.ctx, scope, q.Host.Now())
 		if err != nil {
 			return nil, err
 		}

@@ -29,7 +29,7 @@ func (c *Console) liveSnapshot(ctx context.Context, at time.Time) (*diagnose.Sna
 // withConditions adds the silences and, for a user who may see them, the conditions that the peers report. The status is nil if the user may
 // not see it, or if the peers have not answered in time; the next request then has it.
 func (q *question) withConditions(seen *diagnose.Snapshot) (*diagnose.Snapshot, *adminapi.Status) {
-	if seen.Past {
+	if seen.Historical {
 		return seen, nil
 	}
 	observed := seen.Observed
@@ -64,7 +64,7 @@ func (q *question) conditions() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !seen.Past {
+	if !seen.Historical {
 		status, err := q.Cluster.Status(q.ctx)
 		if err != nil {
 			return nil, err

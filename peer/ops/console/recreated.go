@@ -18,7 +18,7 @@ type pastAccess struct {
 }
 
 func (q *question) pastAccess() (pastAccess, error) {
-	namespaces, err := q.Past.Namespaces(q.ctx)
+	namespaces, err := q.History.Namespaces(q.ctx)
 	return pastAccess{namespaces, q.may}, err
 }
 

@@ -49,11 +49,11 @@ func (q *question) explanation() (any, error) {
 	case pod == nil || e.Fix.Kind == "PersistentVolumeClaim" || e.Fix.Kind == "StorageClass": // no node would help
 	case pod.Spec.NodeName == "" && placement.Active(pod):
 		var most stats.Minute
-		if !seen.Past && q.mayMeasure("pods", pod.Namespace) {
+		if !seen.Historical && q.mayMeasure("pods", pod.Namespace) {
 			most = q.day(seen, whole, e.Workload).Most
 		}
 		seen.Placing(e, pod, whole, most)
-	case pod.Spec.NodeName != "" && (seen.Past || q.query.Has("replay")):
+	case pod.Spec.NodeName != "" && (seen.Historical || q.query.Has("replay")):
 		if err := q.replay(seen, e, pod); err != nil {
 			e.Choice = fmt.Sprintf("Scheduled to %s. The decision cannot be replayed: %v.", pod.Spec.NodeName, err)
 		}
@@ -71,7 +71,7 @@ func (q *question) replay(seen *diagnose.Snapshot, e *diagnose.Explanation, pod 
 	}
 	key := feed.Pods + pod.Namespace + "/" + pod.Name
 	scope := history.Scope{Prefixes: []string{key}, Namespace: pod.Namespace}
-	changes, whole := q.Past.Changes(q.ctx, scope, store.At(from.Add(-slack)), history.End(until), false)
+	changes, whole := q.History.Changes(q.ctx, scope, store.At(from.Add(-slack)), history.End(until), false)
 	unbound := false
 	for _, c := range changes {
 		o, _ := feed.Decode(c.Value, c.Revision)
@@ -86,7 +86,7 @@ func (q *question) replay(seen *diagnose.Snapshot, e *diagnose.Explanation, pod 
 		if !unbound && !c.Created {
 			break
 		}
-		then, err := q.past.snapshot(q.ctx, q.Past, c.Revision-1)
+		then, err := q.past.snapshot(q.ctx, q.History, c.Revision-1)
 		if err == nil {
 			seen.Replay(e, version, then)
 		}

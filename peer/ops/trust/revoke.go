@@ -21,8 +21,8 @@ import (
 	"shoal/peer/pki"
 )
 
-// ShutOut revokes a peer: its own key, and every key that it shares with the other peers. Each step can be repeated.
-func (s Service) ShutOut(ctx context.Context, name string, progress func(string)) error {
+// RevokePeer revokes a peer: its own key, and every key that it shares with the other peers. Each step can be repeated.
+func (s Service) RevokePeer(ctx context.Context, name string, progress func(string)) error {
 	if guest, is, err := s.guestToRevoke(ctx, name); err != nil {
 		return err
 	} else if is {
@@ -139,8 +139,8 @@ func describePeer(peer pki.PeerRecord) string {
 	return text
 }
 
-// CanShutOut says why ShutOut would refuse before it changes anything, nil if it would not.
-func (s Service) CanShutOut(ctx context.Context, name string) (adminapi.Revocation, error) {
+// CheckRevoke returns why RevokePeer would refuse before it changes anything, nil if it would not.
+func (s Service) CheckRevoke(ctx context.Context, name string) (adminapi.Revocation, error) {
 	if guest, is, err := s.guestToRevoke(ctx, name); err != nil || is {
 		return adminapi.Revocation{KeepsKeys: is && !s.Self.Cluster().KeysKnownTo(guest)}, err
 	}

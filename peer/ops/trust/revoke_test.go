@@ -84,7 +84,7 @@ func TestRevocationOfAGuestCanBeRepeated(t *testing.T) {
 	f.must(f.service.Records.NoteServedSecret(t.Context(), "g", "edge", "password"))
 	for range 2 {
 		f.output = ""
-		f.must(f.service.ShutOut(t.Context(), "g", f.say))
+		f.must(f.service.RevokePeer(t.Context(), "g", f.say))
 		f.want(f.output, "edge/password")
 	}
 	var deleted []string
@@ -101,8 +101,8 @@ func TestRevocationOfAGuestCanBeRepeated(t *testing.T) {
 
 func TestTrustRefusals(t *testing.T) {
 	f := newFixture(t)
-	f.want(f.service.ShutOut(t.Context(), "a", f.say), "cannot revoke itself")
-	f.want(f.service.ShutOut(t.Context(), "typo", f.say), "no peer is or was named")
+	f.want(f.service.RevokePeer(t.Context(), "a", f.say), "cannot revoke itself")
+	f.want(f.service.RevokePeer(t.Context(), "typo", f.say), "no peer is or was named")
 	f.want(f.service.SetTrust(t.Context(), "a", adminapi.Guest, true, f.say), "cannot make itself a guest")
 	f.want(f.service.SetTrust(t.Context(), "g", adminapi.Trusted, true, f.say), "the node g is not ready")
 	if _, isGuest, err := f.service.Records.GuestNamed(t.Context(), "g", consensus.Linearizable); err != nil || !isGuest {

@@ -27,8 +27,8 @@ import (
 
 // Cluster is what the cluster says about certificates.
 type Cluster interface {
-	// Certifying says which authority is asked.
-	Certifying(ctx context.Context) (setting.ACMEConfig, error)
+	// ACME says which authority is asked.
+	ACME(ctx context.Context) (setting.ACMEConfig, error)
 	// GatewayNodes are the nodes that serve gateways and are alive.
 	GatewayNodes(ctx context.Context) ([]string, error)
 }
@@ -101,7 +101,7 @@ func (i *Issuer) Run(ctx context.Context) error {
 
 // look orders what is due, one after the other, and returns when there is more to do.
 func (i *Issuer) look(ctx context.Context) time.Duration {
-	settings, err := i.Cluster.Certifying(ctx)
+	settings, err := i.Cluster.ACME(ctx)
 	wanted, version := i.Wanted.Get()
 	if err == nil && (settings.Email == "" || version == 0) {
 		i.certificates = nil

@@ -172,7 +172,7 @@ func (p *pebble) serveTexts(w dns.ResponseWriter, question, answer *dns.Msg) {
 // single is a cluster of one node, with these settings.
 type single setting.ACMEConfig
 
-func (s single) Certifying(context.Context) (setting.ACMEConfig, error) {
+func (s single) ACME(context.Context) (setting.ACMEConfig, error) {
 	return setting.ACMEConfig(s), nil
 }
 func (single) GatewayNodes(context.Context) ([]string, error) { return []string{"n1"}, nil }
