@@ -16,6 +16,7 @@ import (
 	"shoal/cli/lab"
 	"shoal/internal/cputime"
 	"shoal/internal/sleep"
+	"shoal/mesh/podnet"
 )
 
 // comparedSize is the number of pods at which the aim for a pod's memory applies.
@@ -98,8 +99,16 @@ func measurePodCPU(ctx context.Context, s *session) ([]Row, error) {
 		return nil, err
 	}
 	used := map[int][]float64{}
+	previous := 0
 	for round, size := range append([]int{comparedSize}, slices.Repeat([]int{few, few, many}, s.times(2, 1))...) {
 		err := s.step(fmt.Sprintf("Deployment 0 → %d → 0", size), func() error {
+			// Otherwise pods would wait for the addresses of the previous round, and retry.
+			if size == many || previous == many {
+				if err := sleep.For(ctx, podnet.ReuseDelay); err != nil {
+					return err
+				}
+			}
+			previous = size
 			before, err := cputime.Of(l.Peers[0].Pid())
 			if err == nil {
 				_, err = scaleUp(ctx, api, size, poll)
