@@ -16,37 +16,37 @@ lab *ARGS: (preflight "lab" ARGS) (setup "postgresql e2fsprogs") build
 
 # lint and every package that needs no privileges; any user, installs nothing
 check:
-    SHOAL_INSTALL=no bash hack/lint.sh
-    SHOAL_INSTALL=no bash hack/check.sh
+    SHOAL_INSTALL=no bash hack/test/lint.sh
+    SHOAL_INSTALL=no bash hack/test/check.sh
 
 # the packages of `check` under the race detector; needs a C compiler, and the first run compiles all dependencies again
 race:
-    SHOAL_INSTALL=no bash hack/check.sh --race
+    SHOAL_INSTALL=no bash hack/test/check.sh --race
 
 # all packages, and the peers of one lab, under the race detector: `just race-all lab` for one part; run it before a release (root)
 race-all *ARGS: preflight setup
-    bash hack/race.sh {{ARGS}}
+    bash hack/test/race.sh {{ARGS}}
 
 # the fast tier: every package, the simulations and a few labs; installs the Debian packages that it lists (root)
 test *ARGS: preflight setup
-    bash hack/test.sh {{ARGS}}
+    bash hack/test/run.sh {{ARGS}}
 
 # the slow tier: the other labs, and upgrades from the last release; `--minutes 30` runs the most urgent that fit (root)
 test-slow *ARGS: preflight setup
-    bash hack/test.sh --slow {{ARGS}}
+    bash hack/test/run.sh --slow {{ARGS}}
 
 # lint and all tiers, with the older releases and the fleet's planted bugs; continues where it stopped; run it before a release (root)
 test-all: preflight shim lint
-    bash hack/test.sh --all
+    bash hack/test/run.sh --all
 
 # repeats the tests that changed, or PACKAGE[:TEST]...: shuffled, with 1 and 16 threads, beside a CPU hog; after `just test` (root)
 [positional-arguments]
 stress *ARGS:
-    bash hack/stress.sh "$@"
+    bash hack/test/stress.sh "$@"
 
 # the tests that draw their inputs, with a fresh seed: --rounds N, --seed N, PACKAGE...; each failure becomes a case of `just test` (root)
 search *ARGS:
-    bash hack/search.sh {{ARGS}}
+    bash hack/test/search.sh {{ARGS}}
 
 # one end-to-end test, never from Go's cache: `just e2e TestThreePeers` (root)
 e2e NAME: setup
@@ -54,7 +54,7 @@ e2e NAME: setup
 
 # whole clusters under failure, simulated from seeds, fixed and fresh ones; minutes
 sim *ARGS:
-    bash hack/sim.sh {{ARGS}}
+    bash hack/test/sim.sh {{ARGS}}
 
 # the same for hours, seed after seed: --for 2h; failing scenarios are minimized and saved in soak-failures; Ctrl-C ends it
 soak *ARGS: build
@@ -62,22 +62,22 @@ soak *ARGS: build
 
 # whole peers under virtual time, a fleet per CPU, for hours: --for 2h --seed N --virtual 5m; what fails leaves its log in soak-failures
 soak-fleet *ARGS:
-    bash hack/soak-fleet.sh {{ARGS}}
+    bash hack/test/soak-fleet.sh {{ARGS}}
 
 # real processes under faults; minutes, or --for 2h; --seed N repeats the faults; `just robustness volumes` for an hour of those (root)
 robustness *ARGS: build
-    bash hack/setup.sh postgresql e2fsprogs
+    bash hack/tools/setup.sh postgresql e2fsprogs
     go run ./e2e/robustness {{ARGS}}
 
 # random edits, deployments, undos and outages of a Compose app: the sequences of CI, --for 20m, or --seed N --steps N (root)
 [positional-arguments]
 lifecycle *ARGS: setup shim
-    bash hack/lifecycle.sh "$@"
+    bash hack/test/lifecycle.sh "$@"
 
 # upstream's conformance specs on three peers: --focus '\[sig-apps\]', --kill-every 2m; all take long (root)
 [positional-arguments]
 conformance *ARGS: build
-    bash hack/conformance.sh "$@"
+    bash hack/test/conformance.sh "$@"
 
 # the conformance suite of the OCI distribution specification against the registry of three peers (root)
 oci-conformance: setup shim
@@ -86,11 +86,11 @@ oci-conformance: setup shim
 # booted Debian hosts: install, reboot, power cut, upgrade, purge; by KVM in minutes, emulated in hours; `just machines steps` (root)
 [positional-arguments]
 machines *ARGS: build
-    bash hack/machines.sh "$@"
+    bash hack/test/machines.sh "$@"
 
 # public products, compiled, installed and used on real peers; `just operators velero` for one (root)
 operators ONLY="": setup shim
-    bash hack/setup.sh git postgresql
+    bash hack/tools/setup.sh git postgresql
     go test -tags operators -timeout 3h -v -run '^TestOperators$/{{ONLY}}' ./e2e
 
 # `peer migrate check` against kube-apiserver and etcd from $PATH, filled with each subdirectory of manifests in DIR, and then a lab (root)
@@ -108,7 +108,7 @@ compose DIR:
 
 # fuzzes the parsers of peer messages and files; `just fuzz 1m` for a minute each
 fuzz TIME="5s":
-    bash hack/fuzz.sh {{TIME}}
+    bash hack/test/fuzz.sh {{TIME}}
 
 # regenerate docs/cli.md and docs/settings.md from the help texts
 reference:
@@ -117,15 +117,15 @@ reference:
 
 # the linter with the import rules of ARCHITECTURE.md
 lint: setup
-    bash hack/lint.sh
+    bash hack/test/lint.sh
 
 # the results of docs/benchmarks.md, as ratios measured in one run (root)
 bench *ARGS: build
-    bash hack/setup.sh wrk nghttp2-client postgresql sqlite3
-    bash hack/references.sh
-    ln -sf "$(bash hack/visitor.sh)" .tools/references/visitor.tar
-    docker=$(bash hack/docker.sh) && ln -sfn "$docker" .tools/references/docker || echo "bench: the benchmark app cannot run"
-    bash hack/kubernetes.sh || echo "bench: the benchmark kubernetes cannot run"
+    bash hack/tools/setup.sh wrk nghttp2-client postgresql sqlite3
+    bash hack/tools/references.sh
+    ln -sf "$(bash hack/tools/visitor.sh)" .tools/references/visitor.tar
+    docker=$(bash hack/tools/docker.sh) && ln -sfn "$docker" .tools/references/docker || echo "bench: the benchmark app cannot run"
+    bash hack/tools/kubernetes.sh || echo "bench: the benchmark kubernetes cannot run"
     go build -ldflags "-s -w" -o bin/ ./cli/bench/etcdref ./cli/bench/storeref ./cli/bench/h3load ./cli/bench/hollow ./cli/bench/sickhosts github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2
     go test -c -ldflags "-s -w" -o bin/peerbench ./peer/leader/datashard
     go test -c -ldflags "-s -w" -o bin/serverbench ./peer
@@ -144,46 +144,46 @@ install: build
     set -euo pipefail
     staged=$(mktemp -d)
     trap 'rm -rf "$staged"' EXIT
-    bash hack/stage.sh bin/peer "$staged"
+    bash hack/release/stage.sh bin/peer "$staged"
     sh "$staged/install.sh"
 
 # in dist: .deb, .rpm and .tar.gz for amd64 and arm64 or those named, and the client for macOS, Windows and Linux; the first run compiles for long (root)
 package *ARCH: build
-    bash hack/setup.sh zip
-    bash hack/package.sh "{{ldflags}}" {{ARCH}}
+    bash hack/tools/setup.sh zip
+    bash hack/release/package.sh "{{ldflags}}" {{ARCH}}
 
 # the same from a clean commit, scanned for vulnerabilities, with SBOMs, third-party notices and the LGPL libraries' source; on Debian (root)
 release *ARCH: releasable build
-    bash hack/setup.sh zip unzip
-    bash hack/scan.sh binaries {{ARCH}}
-    bash hack/package.sh --release "{{ldflags}}" {{ARCH}}
+    bash hack/tools/setup.sh zip unzip
+    bash hack/release/scan.sh binaries {{ARCH}}
+    bash hack/release/package.sh --release "{{ldflags}}" {{ARCH}}
 
 [private]
 releasable:
-    @bash hack/releasable.sh
-    @bash hack/scan.sh go
+    @bash hack/release/releasable.sh
+    @bash hack/release/scan.sh go
 
 # govulncheck on every binary of `just package`, embedded ones included; fails without its database
 vuln *ARCH: setup
-    bash hack/vuln.sh {{ARCH}}
+    bash hack/release/vuln.sh {{ARCH}}
 
 # all binaries for arm64, run under emulation where possible; the first build compiles for long (root)
 arm64: setup
-    bash hack/build.sh arm64 "{{ldflags}}"
-    bash hack/emulate.sh arm64
+    bash hack/build/peer.sh arm64 "{{ldflags}}"
+    bash hack/test/emulate.sh arm64
 
 # the binaries that run beside the peer (shim and OCI runtime; container daemon; Helm; gateway), compressed for embedding
 shim: setup
     go list -e -deps ./cli/peer ./cli/peer-* >/dev/null # downloads the modules in parallel, which the build would not
-    bash -c '. hack/flags.sh && phase binaries bash hack/embedded.sh'
+    bash -c '. hack/flags.sh && phase binaries bash hack/build/embedded.sh'
 
 # whether this machine can run labs
 preflight *ARGS:
-    @bash hack/preflight.sh {{ARGS}}
+    @bash hack/test/preflight.sh {{ARGS}}
 
 # the Debian packages that building and testing need, only if missing
 setup *PACKAGES:
-    bash hack/setup.sh {{PACKAGES}}
+    bash hack/tools/setup.sh {{PACKAGES}}
 
 # remove what was built
 clean:

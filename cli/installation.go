@@ -27,8 +27,8 @@ const (
 	unitName     = "peer.service"
 	unitFile     = "/etc/systemd/system/" + unitName
 	networkdFile = "/etc/systemd/networkd.conf.d/50-shoal.conf"
-	// installedList names what hack/package/install.sh has made, one a line, directories with a slash at the end. It lies below the same prefix as
-	// the program.
+	// installedList names what hack/release/package/install.sh has made, one a line, directories with a slash at the end. It lies below the same
+	// prefix as the program.
 	installedList = "share/shoal/installed"
 )
 

@@ -215,7 +215,7 @@ func (b *tab) retype(t *testing.T, old, text string) {
 func (b *tab) accessible(t *testing.T, view string) {
 	t.Helper()
 	if b.run(t, "typeof axe") == "undefined" {
-		modules := must1(cached("npm.sh"))(t)
+		modules := must1(cached("tools/npm.sh"))(t)
 		b.run(t, "(() => {"+read(t, filepath.Join(modules, "axe-core/axe.min.js"))+"})()")
 	}
 	for _, width := range []int64{390, 1280} {

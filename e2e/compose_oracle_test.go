@@ -26,7 +26,7 @@ import (
 func TestComposeAgreesWithDocker(t *testing.T) {
 	t.Parallel()
 	checkListedDifferences(t)
-	wants(t, read(t, "../hack/docker.sh"), "compose_version="+composecmd.DockerVersion+"\n")
+	wants(t, read(t, "../hack/tools/docker.sh"), "compose_version="+composecmd.DockerVersion+"\n")
 	c, daemon := openBesideDocker(t, tools.peer)
 	// The same files and edits, deployed with `peer up`. It compares what the containers see.
 	t.Run("files", func(t *testing.T) {

@@ -27,7 +27,7 @@ type dockerd struct {
 
 func startDockerd(t *testing.T, host *lab.Host) *dockerd {
 	t.Helper()
-	root, err := cached("docker.sh")
+	root, err := cached("tools/docker.sh")
 	must(t, err)
 	dir, err := os.MkdirTemp("", "dockerd-") // short, for the socket
 	must(t, err)

@@ -34,7 +34,7 @@ func writeTestImage(archive, e2e string) error {
 func newTestImage(e2e string) (v1.Image, error) {
 	busybox, err := exec.LookPath("busybox")
 	if err != nil {
-		return nil, fmt.Errorf("busybox is needed inside the tests' containers: apt-get install busybox-static (hack/setup.sh does)")
+		return nil, fmt.Errorf("busybox is needed inside the tests' containers: apt-get install busybox-static (hack/tools/setup.sh does)")
 	}
 	applets, err := exec.Command(busybox, "--list").Output()
 	if err != nil {

@@ -123,7 +123,7 @@ func TestInstall(t *testing.T) {
 	if err := run(root, "git", "clone", "--quiet", "--depth", "1", "file://"+root, clone); err != nil {
 		t.Fatal(err)
 	}
-	// What is built already need not be built again, if it is the same: go build and hack/embedded.sh look.
+	// What is built already need not be built again, if it is the same: go build and hack/build/embedded.sh look.
 	script := `cd "$1"; mkdir -p bin; cp "$2" bin/; cp "$3"/bin/peer-* bin/; cp "$3"/runtime/containerd/embedded/binary/*.zst runtime/containerd/embedded/binary/
 just=just; command -v just >/dev/null || just="npx -y rust-just@1.40"
 $just ldflags="-s -w -X shoal/cli.version=` + testedVersion + `" install`
@@ -184,7 +184,7 @@ func standIn(t *testing.T, interpreter string) string {
 func pack(t *testing.T, program, arch string, formats ...string) map[string]string {
 	t.Helper()
 	dir := t.TempDir()
-	if err := run("..", "bash", append([]string{"hack/pack.sh", program, arch, dir}, formats...)...); err != nil {
+	if err := run("..", "bash", append([]string{"hack/release/pack.sh", program, arch, dir}, formats...)...); err != nil {
 		t.Fatal(err)
 	}
 	files, err := filepath.Glob(filepath.Join(dir, "*"))

@@ -176,7 +176,7 @@ func newLaptop(t *testing.T, l *lab.Lab, hosts ...string) *laptop {
 }
 
 // packedRelease returns a directory with the peer's archive and the unpacked client.
-var packedRelease = sync.OnceValues(func() (string, error) { return cached("test-dist.sh", testedVersion) })
+var packedRelease = sync.OnceValues(func() (string, error) { return cached("test/build-dist.sh", testedVersion) })
 
 // furnishLaptop runs in the laptop's home with the repository and the packed release as arguments. Debian's redis-server is a link to
 // redis-check-rdb, whose package starts no service.

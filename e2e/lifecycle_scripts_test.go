@@ -17,7 +17,7 @@ type script struct {
 
 const drawSeparator = " > "
 
-// scripts are the lifecycles of CI. Each has a cluster of its own, and a line in hack/tiers.txt.
+// scripts are the lifecycles of CI. Each has a cluster of its own, and a line in hack/test/tiers.txt.
 var scripts = []script{
 	{"edits", 1, []string{
 		"edit and deploy > rename a volume",

@@ -22,7 +22,7 @@ var tools struct {
 	operator string
 }
 
-// testedVersion is the version that hack/test-peer.sh gives the peer under test. Tests replace it in the binary to get another version.
+// testedVersion is the version that hack/test/build-peer.sh gives the peer under test. Tests replace it in the binary to get another version.
 const testedVersion = "e2e-version-under-test"
 
 // noDocker is a DOCKER_HOST that keeps `peer up` from searching this machine's Docker volumes.
@@ -59,7 +59,7 @@ func testMain(m *testing.M) (int, error) {
 		return 1, err
 	}
 	for _, commit := range releases[*buildReleases] {
-		if _, err := cached("release.sh", commit); err != nil {
+		if _, err := cached("tools/released-peer.sh", commit); err != nil {
 			return 1, err
 		}
 	}
@@ -124,7 +124,7 @@ func prepareTools(dir string) error {
 }
 
 func buildTools(root, kept string) error {
-	if err := run(root, "bash", "hack/test-peer.sh"); err != nil {
+	if err := run(root, "bash", "hack/test/build-peer.sh"); err != nil {
 		return err
 	}
 	for _, build := range [][]string{

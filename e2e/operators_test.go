@@ -54,7 +54,7 @@ const slowly = 3 * time.Minute
 // compiled is the program of a package.
 func compiled(t *testing.T, pkg string) string {
 	t.Helper()
-	script := exec.CommandContext(t.Context(), "bash", "../hack/operators.sh", pkg)
+	script := exec.CommandContext(t.Context(), "bash", "../hack/tools/operators.sh", pkg)
 	var complaint bytes.Buffer
 	script.Stderr = &complaint
 	program, err := script.Output()

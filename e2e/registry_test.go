@@ -241,10 +241,10 @@ func (r *registryLab) toolsPushAndPull(t *testing.T) {
 	r.runs(t, ns, "skopeo", "shoal.internal/tools/web:skopeo", r.Peers[2])
 }
 
-// builtTool returns the path of a public tool that hack/registry-tools.sh builds.
+// builtTool returns the path of a public tool that hack/tools/registry-tools.sh builds.
 func builtTool(t *testing.T, tool string) string {
 	t.Helper()
-	return must1(cached("registry-tools.sh", tool))(t)
+	return must1(cached("tools/registry-tools.sh", tool))(t)
 }
 
 // conforms runs the suite of the OCI distribution specification. SHA-512 is optional there.

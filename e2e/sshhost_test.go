@@ -28,7 +28,7 @@ type sshHost struct {
 }
 
 // debianRoot returns the root filesystem that all hosts start from.
-var debianRoot = sync.OnceValues(func() (string, error) { return cached("debian-root.sh") })
+var debianRoot = sync.OnceValues(func() (string, error) { return cached("tools/debian-root.sh") })
 
 // newSSHHost boots the lab's nth host. The second one is hardened as in public bug reports about installers: another SSH port, no TCP
 // forwarding (https://github.com/psviderski/uncloud/issues/217), /tmp mounted noexec (https://github.com/k0sproject/k0sctl/pull/685), and

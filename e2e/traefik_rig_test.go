@@ -93,7 +93,7 @@ var entryPointAddress = regexp.MustCompile(`\.address=:(\d+)$`)
 // certificate resolver.
 func startTraefik(t *testing.T, options []string) *realTraefik {
 	t.Helper()
-	program, err := cached("traefik.sh")
+	program, err := cached("tools/traefik.sh")
 	if err != nil {
 		t.Fatal(err)
 	}

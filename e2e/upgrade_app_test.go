@@ -163,7 +163,7 @@ func (a *upgradedApp) backUp(t *testing.T) appBackup {
 }
 
 func (a *upgradedApp) deploy(t *testing.T) {
-	a.installClient(t, must1(cached("release-dist.sh", lastRelease))(t))
+	a.installClient(t, must1(cached("tools/released-dist.sh", lastRelease))(t))
 	a.succeeds(t, "setup"+overSSH+"root@a root@b root@c --guest root@edge")
 	a.does(t, "create namespace shop")
 	a.does(t, "label namespace shop "+guest.DefaultNamespaces)

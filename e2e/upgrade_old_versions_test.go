@@ -26,7 +26,7 @@ func releasedPeer(t *testing.T) string { return peerOf(t, release) }
 // peerOf returns the path of a released peer's binary.
 func peerOf(t *testing.T, commit string) string {
 	t.Helper()
-	peer, err := cached("release.sh", commit)
+	peer, err := cached("tools/released-peer.sh", commit)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,11 +36,11 @@ type balancerLab struct {
 func TestVisitorBehindALoadBalancer(t *testing.T) {
 	t.Parallel()
 	l := labtest.Open(t, lab.Config{Peers: 3, Binary: tools.peer})
-	c := balancerLab{&nameServers{t: t, lab: l, root: must1(cached("haproxy.sh"))(t), dir: t.TempDir()}, l.Peers[2]}
+	c := balancerLab{&nameServers{t: t, lab: l, root: must1(cached("tools/haproxy.sh"))(t), dir: t.TempDir()}, l.Peers[2]}
 	onHost(t, c.home, "ip address add "+floatingIPv4+"/24 dev eth0; ip address add "+floatingIPv6+"/64 dev eth0 nodad")
 	must1(runOn(l.Outside, exec.Command("sh", "-ec", "ip address add "+outsideAddress+"/24 dev eth0; ip address add 203.0.113.200/24 dev eth0; "+
 		"ip address add 2001:db8::200/64 dev eth0 nodad")))(t)
-	app := labvisitor.App{Lab: l, Layer: must1(cached("visitor.sh"))(t), Data: c.home, Workers: c.home}
+	app := labvisitor.App{Lab: l, Layer: must1(cached("tools/visitor.sh"))(t), Data: c.home, Workers: c.home}
 	must(t, app.Deploy(t.Context()))
 	c.run(t, "-n "+labvisitor.Namespace+" expose deployment web --name published --type LoadBalancer --target-port 8080 --port "+balancedPort)
 	c.startHAProxy(t)

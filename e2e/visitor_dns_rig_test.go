@@ -36,7 +36,7 @@ type nameServers struct {
 }
 
 func startNameServers(t *testing.T, l *lab.Lab) *nameServers {
-	s := &nameServers{t: t, lab: l, root: must1(cached("nameservers.sh"))(t), dir: t.TempDir()}
+	s := &nameServers{t: t, lab: l, root: must1(cached("tools/nameservers.sh"))(t), dir: t.TempDir()}
 	must1(runOn(l.Outside, exec.Command("ip", "address", "add", outsideAddress+"/24", "dev", "eth0")))(t)
 	const head = "$TTL 2\n@ SOA ns.static.test. admin.static.test. 1 60 60 60 2\n@ NS ns.static.test.\n"
 	var nodes strings.Builder

@@ -38,7 +38,7 @@ func TestVisitorFollowsDNS(t *testing.T) {
 	c := dnsLab{nameServers: startNameServers(t, l), home: l.Peers[2], client: must1(l.ClientOf(2))(t)}
 	c.visitor = labvisitor.FollowingDNS(l, labvisitor.Resolver(l, unboundAddress), c.home)
 	c.run(t, "set", "dns", "upstreams: ["+outsideAddress+"]")
-	app := labvisitor.App{Lab: l, Layer: must1(cached("visitor.sh"))(t), Data: c.home, Workers: c.home}
+	app := labvisitor.App{Lab: l, Layer: must1(cached("tools/visitor.sh"))(t), Data: c.home, Workers: c.home}
 	must(t, app.Deploy(t.Context()))
 	c.run(t, "-n", labvisitor.Namespace, "create", "ingress", "static", "--rule=static.test/*=web:8080")
 

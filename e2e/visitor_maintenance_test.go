@@ -19,7 +19,7 @@ func TestVisitorPassesThroughMaintenance(t *testing.T) {
 	t.Parallel()
 	l := labtest.Open(t, lab.Config{Peers: 3, Binary: tools.peer})
 	old := l.Peers[0]
-	app := labvisitor.App{Lab: l, Layer: must1(cached("visitor.sh"))(t), Data: old, Workers: l.Peers[1]}
+	app := labvisitor.App{Lab: l, Layer: must1(cached("tools/visitor.sh"))(t), Data: old, Workers: l.Peers[1]}
 	must(t, app.Deploy(t.Context()))
 	v := must1(labvisitor.Start(t.Context(), labvisitor.Through(l, app.Workers, app.Workers)))(t)
 	defer v.Stop()

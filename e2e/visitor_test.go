@@ -30,7 +30,7 @@ func TestSickHost(t *testing.T) {
 }
 
 func visitDuring(t *testing.T, fault sickhost.Case) {
-	layer, err := cached("visitor.sh")
+	layer, err := cached("tools/visitor.sh")
 	must(t, err)
 	var l *lab.Lab
 	report, err := fault.Run(t.Context(), sickhost.Options{

@@ -44,7 +44,8 @@ func TestVisitorIsUpdatedUnderLoad(t *testing.T) {
 	l := labtest.Open(t, lab.Config{Peers: 3, Binary: tools.peer})
 	endless := filepath.Join(l.Dir, "endless.yaml")
 	must(t, os.WriteFile(endless, []byte(endlessRun), 0o600))
-	app := labvisitor.App{Lab: l, Layer: must1(cached("visitor.sh"))(t), Data: l.Peers[0], Workers: l.Peers[1], Env: "DUMP_SCHEDULE=* * * * *\n"}
+	layer := must1(cached("tools/visitor.sh"))(t)
+	app := labvisitor.App{Lab: l, Layer: layer, Data: l.Peers[0], Workers: l.Peers[1], Env: "DUMP_SCHEDULE=* * * * *\n"}
 	app.Overrides = []string{filepath.Join(app.Dir(), "compose.uploads.yaml"), endless}
 	must(t, app.Deploy(t.Context()))
 	command := func(ctx context.Context, line string, texts ...string) (string, error) {

@@ -12,7 +12,7 @@ cgo_tags="seccomp static_build no_systemd osusergo netgo"
 
 # Tools and released peers are shared by all checkouts. Each entry's name has its version, so none is ever stale.
 cache=${SHOAL_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/shoal}
-# hack/setup.sh unpacks servers here instead of installing them. Labs and tests look for them below this directory.
+# hack/tools/setup.sh unpacks servers here instead of installing them. Labs and tests look for them below this directory.
 if command -v apt-get >/dev/null; then
     SHOAL_UNPACKED=$cache/unpacked-$(. /etc/os-release && echo "$ID${VERSION_ID:-}")
     export SHOAL_UNPACKED

@@ -15,7 +15,7 @@ import (
 	"shoal/cli/lab/visitor"
 )
 
-// dockerTools is where `just bench` links the result of hack/docker.sh.
+// dockerTools is where `just bench` links the result of hack/tools/docker.sh.
 const dockerTools = ".tools/references/docker"
 
 // behindTraefik takes the paths of Traefik and of Docker's socket. Traefik is a container with its default settings, which include no access log.

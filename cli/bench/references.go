@@ -7,10 +7,10 @@ import (
 	"path/filepath"
 )
 
-// references is where hack/references.sh puts the programs that Shoal is compared with.
+// references is where hack/tools/references.sh puts the programs that Shoal is compared with.
 const references = ".tools/references/usr"
 
-// reference finds a program that hack/references.sh fetched, or one that is installed.
+// reference finds a program that hack/tools/references.sh fetched, or one that is installed.
 func reference(name string) (string, error) {
 	for _, dir := range []string{"sbin", "bin"} {
 		if path, err := filepath.Abs(filepath.Join(references, dir, name)); err == nil {

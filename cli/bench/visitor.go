@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// visitorLayer is where `just bench` links the result of hack/visitor.sh.
+// visitorLayer is where `just bench` links the result of hack/tools/visitor.sh.
 const visitorLayer = ".tools/references/visitor.tar"
 
 // measureDeadHost takes the outage that a visitor sees when the host of the database loses power.

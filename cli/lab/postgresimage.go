@@ -41,7 +41,7 @@ chmod 700 "$PGDATA"
 exec postgres -c 'listen_addresses=*' -c unix_socket_directories=/tmp -c jit=off -c max_wal_size=256MB -c recovery_init_sync_method=syncfs
 `
 
-// findPostgres returns the directory of PostgreSQL's binaries, as a path below root. root is $SHOAL_UNPACKED, where hack/setup.sh unpacks the
+// findPostgres returns the directory of PostgreSQL's binaries, as a path below root. root is $SHOAL_UNPACKED, where hack/tools/setup.sh unpacks the
 // packages, or empty for an installed PostgreSQL. Error: ErrNoPostgres.
 func findPostgres() (root, bin string, err error) {
 	if _, err := exec.LookPath("busybox"); err != nil {

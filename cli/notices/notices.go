@@ -1,5 +1,5 @@
-// Package notices embeds the third-party notices that `peer licenses` prints. hack/embedded.sh generates those of a node, and hack/client.sh
-// those of each client. Only main packages import it, so new notices recompile nothing else.
+// Package notices embeds the third-party notices that `peer licenses` prints. hack/build/embedded.sh generates those of a node, and
+// hack/release/client.sh those of each client. Only main packages import it, so new notices recompile nothing else.
 package notices
 
 import (

@@ -1,4 +1,4 @@
-// Command conformance runs upstream's end-to-end specs on a lab: real peers in network namespaces (cli/lab). hack/conformance.sh builds it, the
+// Command conformance runs upstream's end-to-end specs on a lab: real peers in network namespaces (cli/lab). hack/test/conformance.sh builds it, the
 // suite and the binaries of the suite's images, and starts it.
 package main
 

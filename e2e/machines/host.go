@@ -26,7 +26,7 @@ type host struct {
 	number      int // from 1
 	suite, arch string
 	dir         string // its disk, its console, and who runs it
-	image       string // the directory of hack/machine.sh
+	image       string // the directory of hack/test/machine.sh
 	from        string // the disk that its own is a copy of; empty: the image's
 	key         string
 	slow        float64

@@ -132,7 +132,8 @@ func (m *machines) prepare(ctx context.Context, build []step) error {
 			continue
 		}
 		fmt.Fprintf(m.out, "The image of %s is made; that takes minutes.\n", h.kind())
-		if err := m.script(ctx, append([]string{"hack/machine.sh", h.suite, h.arch, h.image, m.file("key.pub")}, h.programs()...)...); err != nil {
+		command := append([]string{"hack/test/machine.sh", h.suite, h.arch, h.image, m.file("key.pub")}, h.programs()...)
+		if err := m.script(ctx, command...); err != nil {
 			return err
 		}
 	}

@@ -1,5 +1,5 @@
 // Command machines boots Debian virtual machines, with KVM or emulation, and tests their life cycle: install, reboot, power loss, upgrade, purge.
-// hack/machines.sh builds it and the hosts' files.
+// hack/test/machines.sh builds it and the hosts' files.
 //
 // The hosts' disks and results stay in a directory, so steps can be run singly and repeated. Everything runs in a separate network namespace, where
 // a bridge joins the hosts and no route leads outside. Without KVM a host is 10 to 20 times slower than a real one; its clock is then slowed

@@ -44,9 +44,9 @@ var wanting = []specGroup{
 	},
 }
 
-// suite packs what e2e/conformance needs on a host: hack/conformance-suite.sh has built it.
+// suite packs what e2e/conformance needs on a host: hack/tools/conformance-suite.sh has built it.
 func (m *machines) suite(ctx context.Context) error {
-	if err := m.script(ctx, "hack/conformance-suite.sh"); err != nil {
+	if err := m.script(ctx, "hack/tools/conformance-suite.sh"); err != nil {
 		return err
 	}
 	source, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", "k8s.io/kubernetes").Output()

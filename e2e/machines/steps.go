@@ -115,7 +115,7 @@ func (m *machines) packages(ctx context.Context, chosen []step) error {
 			if !wanted[which] {
 				continue
 			}
-			if err := m.script(ctx, "hack/machine-package.sh", arch, m.file("packages/"+which+"-"+arch+".deb"), commit); err != nil {
+			if err := m.script(ctx, "hack/test/machine-package.sh", arch, m.file("packages/"+which+"-"+arch+".deb"), commit); err != nil {
 				return err
 			}
 		}

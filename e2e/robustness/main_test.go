@@ -28,7 +28,7 @@ func testMain(m *testing.M) (int, error) {
 	if err != nil {
 		return 1, err
 	}
-	build := exec.Command("bash", "hack/test-peer.sh") // it does nothing when nothing has changed
+	build := exec.Command("bash", "hack/test/build-peer.sh") // it does nothing when nothing has changed
 	build.Dir = root
 	if out, err := build.CombinedOutput(); err != nil {
 		return 1, fmt.Errorf("building the peer: %w\n%s", err, out)

@@ -1,4 +1,4 @@
-# The site that Shoal's labs check from outside the cluster. hack/visitor.sh builds the root file system of its image.
+# The site that Shoal's labs check from outside the cluster. hack/tools/visitor.sh builds the root file system of its image.
 # WEB_REPLICAS and WORKER_HOST, the node of php-fpm, come from .env.
 name: visitor
 

@@ -173,7 +173,7 @@ func startNginx(t *testing.T, backend string) (http1, http2 *http.Client) {
 	command.Stderr = os.Stderr
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := command.Start(); err != nil {
-		t.Fatalf("%v: run `bash hack/setup.sh nginx`, and source hack/flags.sh", err)
+		t.Fatalf("%v: run `bash hack/tools/setup.sh nginx`, and source hack/flags.sh", err)
 	}
 	t.Cleanup(func() { _, _ = command.Process.Kill(), command.Wait() })
 	client := func(socket, protocol string) *http.Client {

@@ -36,7 +36,7 @@ var programs struct{ shim, runcShim, runtime, daemon, probe string }
 
 const imageName = "shoal.test/probe:1"
 
-// binariesVariable names a directory that already has the binaries of hack/test-runtime.sh. TestOnCgroupV2 sets it for its guest.
+// binariesVariable names a directory that already has the binaries of hack/test/build-runtime.sh. TestOnCgroupV2 sets it for its guest.
 const binariesVariable = "SHOAL_TEST_BINARIES"
 
 func TestMain(m *testing.M) {
@@ -49,8 +49,8 @@ func TestMain(m *testing.M) {
 		os.Exit(1)
 	}
 	code := 1
-	if out, err := exec.Command("bash", "../../hack/test-runtime.sh", dir).CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "hack/test-runtime.sh: %v\n%s", err, out)
+	if out, err := exec.Command("bash", "../../hack/test/build-runtime.sh", dir).CombinedOutput(); err != nil {
+		fmt.Fprintf(os.Stderr, "hack/test/build-runtime.sh: %v\n%s", err, out)
 	} else {
 		code = runWithBinaries(m, dir)
 	}

@@ -65,8 +65,8 @@ func buildPrograms(t *testing.T) {
 		if built.dir, built.err = os.MkdirTemp("", "shoal-node-bin-"); built.err != nil {
 			return
 		}
-		if out, err := exec.Command("bash", "../../hack/test-runtime.sh", built.dir).CombinedOutput(); err != nil {
-			built.err = fmt.Errorf("hack/test-runtime.sh: %w\n%s", err, out)
+		if out, err := exec.Command("bash", "../../hack/test/build-runtime.sh", built.dir).CombinedOutput(); err != nil {
+			built.err = fmt.Errorf("hack/test/build-runtime.sh: %w\n%s", err, out)
 			return
 		}
 		built.image, built.err = imageTarball(filepath.Join(built.dir, "probe"))

@@ -11,5 +11,5 @@ runs:
       shell: bash
       run: |
         git config --global --add safe.directory "$GITHUB_WORKSPACE"
-        bash hack/setup.sh npm
+        bash hack/tools/setup.sh npm
         npm install --global rust-just@1.40

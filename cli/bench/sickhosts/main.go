@@ -17,7 +17,7 @@ import (
 
 var (
 	binary = flag.String("peer", "", "the peer's binary")
-	layer  = flag.String("layer", "", "the file that hack/visitor.sh prints")
+	layer  = flag.String("layer", "", "the file that hack/tools/visitor.sh prints")
 	dead   = flag.Bool("dead", false, "measure a dead host instead of the sick ones")
 )
 

@@ -28,7 +28,7 @@ import (
 	"shoal/internal/httpproxy"
 )
 
-// binaries is where hack/kubernetes.sh puts the components.
+// binaries is where hack/tools/kubernetes.sh puts the components.
 const binaries = ".tools/kubernetes/bin"
 
 //go:embed node.sh config
@@ -49,7 +49,7 @@ func Start(ctx context.Context, host *lab.Peer, image string) (*Node, error) {
 		return nil, err
 	}
 	if _, err := os.Stat(filepath.Join(bin, "kubelet")); err != nil {
-		return nil, fmt.Errorf("%w; hack/kubernetes.sh fetches it", err)
+		return nil, fmt.Errorf("%w; hack/tools/kubernetes.sh fetches it", err)
 	}
 	if err := os.CopyFS(host.Dir, files); err != nil {
 		return nil, err

@@ -27,7 +27,7 @@ type archive struct {
 	size      int64
 }
 
-// archiveName matches hack/pack.sh's archives, and not the client's.
+// archiveName matches hack/release/pack.sh's archives, and not the client's.
 var archiveName = regexp.MustCompile(`^shoal-[0-9][^/\\]*-linux-(\w+)\.tar\.gz$`)
 
 var errNoArchive = errors.New("there is no archive to install")

@@ -15,7 +15,7 @@ import (
 	"shoal/cli/client/setup/remote"
 )
 
-// The paths that hack/package/install.sh writes, for a shell. Like that script, they honour $DESTDIR.
+// The paths that hack/release/package/install.sh writes, for a shell. Like that script, they honour $DESTDIR.
 const (
 	prefixDir  = `"${DESTDIR:-}"/usr/local`
 	configPath = `"${DESTDIR:-}"/etc/shoal/peer.yaml`

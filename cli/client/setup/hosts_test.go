@@ -85,7 +85,7 @@ func (s *site) serveAPI() {
 func (s *site) pack(arch string) {
 	const script = `root=$PWD/../../.. name=shoal-0.3.0+1.abc-linux-$2
 mkdir -p "$1/$name/bin" "$1/$name/share"; cp testdata/peer "$1/$name/bin/"; cd "$1/$name"
-cp "$root"/examples/peer.service "$root"/examples/peer.yaml "$root"/examples/networkd.conf "$root"/LICENSE "$root"/hack/package/install.sh .
+cp "$root"/examples/peer.service "$root"/examples/peer.yaml "$root"/examples/networkd.conf "$root"/LICENSE "$root"/hack/release/package/install.sh .
 head -c 300000 /dev/urandom >share/bulk
 sums=$(find . -type f | xargs sha256sum); echo "$sums" >SHA256SUMS
 cd ..; tar -czf $name.tar.gz $name; rm -r $name; sha256sum -- *.tar.gz >SHA256SUMS`

@@ -36,7 +36,7 @@ type step func(ctx context.Context, r *run) error
 type Options struct {
 	// Open opens the lab. The caller closes it.
 	Open func(lab.Config) (*lab.Lab, error)
-	// Layer is the file that hack/visitor.sh prints.
+	// Layer is the file that hack/tools/visitor.sh prints.
 	Layer string
 	// Bound is how long the visitor waits for the site.
 	Bound time.Duration

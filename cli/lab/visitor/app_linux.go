@@ -29,7 +29,7 @@ import (
 // App is the site in a lab. With one peer, an override must give the volume another class.
 type App struct {
 	Lab *lab.Lab
-	// Layer is the file that hack/visitor.sh prints.
+	// Layer is the file that hack/tools/visitor.sh prints.
 	Layer string
 	// Data is the host on which MariaDB and Redis start; they can leave it. Workers is the host to which php-fpm is pinned.
 	Data, Workers *lab.Peer

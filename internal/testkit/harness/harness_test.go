@@ -33,8 +33,8 @@ func checkout(t *testing.T) string {
 	if err := os.CopyFS(filepath.Join(dir, "hack"), os.DirFS("../../../hack")); err != nil {
 		t.Fatal(err)
 	}
-	stubs := map[string]string{"go": stubGo, "hack/seeds.txt": "", "git": "#!/bin/sh\n[ $1 != diff ] || echo $EDIT\n"}
-	for _, script := range []string{"setup.sh", "test-downloads.sh", "test-tools.sh", "console.sh", "embedded.sh"} {
+	stubs := map[string]string{"go": stubGo, "hack/test/seeds.txt": "", "git": "#!/bin/sh\n[ $1 != diff ] || echo $EDIT\n"}
+	for _, script := range []string{"tools/setup.sh", "test/downloads.sh", "test/build-all.sh", "build/console.sh", "build/embedded.sh"} {
 		stubs["hack/"+script] = ""
 	}
 	for name, text := range stubs {
@@ -73,7 +73,7 @@ func TestVerdict(t *testing.T) {
 		"a skipped test":            {`results .; echo '    --- SKIP: TestA/b (0.00s)'`, "--- SKIP: TestA/b"},
 		"a failed test":             {`results .; printf '=== RUN   TestB\n    got 1\n--- FAIL: TestB (0.00s)\n'; exit 1`, "TestB:     got 1"},
 	} {
-		for _, script := range []string{"test.sh", "check.sh", "sim.sh", "race.sh"} {
+		for _, script := range []string{"test/run.sh", "test/check.sh", "test/sim.sh", "test/race.sh"} {
 			t.Run(script+"/"+name, func(t *testing.T) {
 				tmp := t.TempDir()
 				out, err := runScript(t, dir, tmp, script, "ON_TEST="+c.onTest)
@@ -95,10 +95,10 @@ func indent(out []byte) []byte { return regexp.MustCompile(`(?m)^`).ReplaceAll(o
 func TestTiers(t *testing.T) {
 	dir := checkout(t)
 	for line, want := range map[string]string{
-		"test.sh":                    `(?s)^go test shoal/one\n.*go test shoal/two\n.*suite run -tiers fast -except`,
-		"test.sh --turn 3":           `(?s)^go test shoal/one\n.*suite run -tiers fast,slow -turn 3 `,
-		"test.sh --slow --minutes 0": `^suite run -tiers slow -until \d{10} .*\n$`,
-		"test.sh --all":              `suite run -tiers fast,slow,full -except`,
+		"test/run.sh":                    `(?s)^go test shoal/one\n.*go test shoal/two\n.*suite run -tiers fast -except`,
+		"test/run.sh --turn 3":           `(?s)^go test shoal/one\n.*suite run -tiers fast,slow -turn 3 `,
+		"test/run.sh --slow --minutes 0": `^suite run -tiers slow -until \d{10} .*\n$`,
+		"test/run.sh --all":              `suite run -tiers fast,slow,full -except`,
 	} {
 		tmp := t.TempDir()
 		out, err := runScript(t, dir, tmp, line, "ON_TEST=results .", "ON_SUITE=echo 'not run, for lack of time: TestB'")
@@ -121,7 +121,7 @@ func TestRaceInALabFailsTheRun(t *testing.T) {
 		"a race":         {`echo 'WARNING: DATA RACE' >"${GORACE#log_path=}.1"`, "WARNING: DATA RACE"},
 		"the demo fails": {`exit 1`, "exited with status 1"},
 	} {
-		out, err := runScript(t, dir, t.TempDir(), "race.sh", "ON_TEST=results .", "ON_PEER="+c.peer)
+		out, err := runScript(t, dir, t.TempDir(), "test/race.sh", "ON_TEST=results .", "ON_PEER="+c.peer)
 		if (err != nil) != (c.failure != "") || !strings.Contains(string(out), c.failure) {
 			t.Errorf("%s: %v; want a failure with %q, or none if that is empty; output:\n%s", name, err, c.failure, indent(out))
 		}
@@ -130,10 +130,10 @@ func TestRaceInALabFailsTheRun(t *testing.T) {
 
 func TestFailedBuildFailsTheRun(t *testing.T) {
 	dir := checkout(t)
-	if err := os.WriteFile(filepath.Join(dir, "hack/test-tools.sh"), []byte("exit 1"), 0o755); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "hack/test/build-all.sh"), []byte("exit 1"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := runScript(t, dir, t.TempDir(), "test.sh", "ON_TEST=results ."); err == nil {
+	if out, err := runScript(t, dir, t.TempDir(), "test/run.sh", "ON_TEST=results ."); err == nil {
 		t.Errorf("the run passes without its tools:\n%s", indent(out))
 	}
 }
@@ -152,7 +152,7 @@ func TestAllResumes(t *testing.T) {
 		{[]string{"ON_TEST=results ."}, true, false},
 		{[]string{"ON_TEST=results ."}, true, true}, // after a pass, a run starts over
 	} {
-		out, err := runScript(t, dir, tmp, "test.sh --all", step.env...)
+		out, err := runScript(t, dir, tmp, "test/run.sh --all", step.env...)
 		calls := takeCalls(t, tmp)
 		if (err == nil) != step.passes || strings.Contains(calls, "shoal/one") != step.quick || !strings.Contains(calls, "shoal/two") {
 			t.Fatalf("run %d: %v, want %+v; it calls:\n%s\n%s", i+1, err, step, calls, indent(out))
@@ -170,7 +170,7 @@ func TestPreflightNamesTheAlternatives(t *testing.T) {
 			os.WriteFile(filepath.Join(dir, tool), []byte("#!/bin/sh\n"+c.stub), 0o755)); err != nil {
 			t.Fatal(err)
 		}
-		out, err := runScript(t, dir, t.TempDir(), "preflight.sh")
+		out, err := runScript(t, dir, t.TempDir(), "test/preflight.sh")
 		for _, want := range []string{c.want, "just check", "peer sim"} {
 			if err == nil || !strings.Contains(string(out), want) {
 				t.Errorf("with a stub for %s: %v; no %q in:\n%s", tool, err, want, indent(out))
@@ -180,13 +180,13 @@ func TestPreflightNamesTheAlternatives(t *testing.T) {
 }
 
 func TestPrivilegedPackagesExist(t *testing.T) {
-	list, err := os.ReadFile("../../../hack/privileged.txt")
+	list, err := os.ReadFile("../../../hack/test/privileged.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range regexp.MustCompile(`(?m)^[a-z]\S*`).FindAllString(string(list), -1) {
 		if tests, _ := filepath.Glob(filepath.Join("../../..", name, "*_test.go")); len(tests) == 0 {
-			t.Errorf("hack/privileged.txt names %s, which has no tests", name)
+			t.Errorf("hack/test/privileged.txt names %s, which has no tests", name)
 		}
 	}
 }

@@ -38,7 +38,7 @@ func TestPreflightChecksTheLabsDirectory(t *testing.T) {
 		{"lab --work-dir " + work + "/absent", "FREE=8192", "a writable directory"},
 		{"test", "FREE=8192", "12 GiB of free space"},
 	} {
-		out, err := runScript(t, dir, t.TempDir(), "preflight.sh "+c.args, strings.Fields(c.env)...)
+		out, err := runScript(t, dir, t.TempDir(), "test/preflight.sh "+c.args, strings.Fields(c.env)...)
 		if (err != nil) != (c.failure != "") || !strings.Contains(string(out), c.failure) {
 			t.Errorf("%+v: %v\n%s", c, err, indent(out))
 		}
@@ -66,7 +66,7 @@ func TestSetupStartsNoService(t *testing.T) {
 	dir := withApt(t)
 	tmp := t.TempDir()
 	for _, want := range []string{"download nginx\ninstall new\n", "install new\n"} {
-		out, err := runScript(t, dir, tmp, "setup.sh new nginx", "SHOAL_INSTALL=")
+		out, err := runScript(t, dir, tmp, "tools/setup.sh new nginx", "SHOAL_INSTALL=")
 		if calls := takeCalls(t, tmp); err != nil || calls != want {
 			t.Errorf("it calls %q, want %q: %v\n%s", calls, want, err, indent(out))
 		}
@@ -76,8 +76,8 @@ func TestSetupStartsNoService(t *testing.T) {
 func TestMissingPackagesAreNamedBeforeAnyWork(t *testing.T) {
 	dir := withApt(t)
 	tmp := t.TempDir()
-	stub(t, dir, map[string]string{"go": `echo go >>"$TMPDIR/calls"`, "hack/test-packages.sh": "bash hack/setup.sh absent1 new absent2"})
-	out, err := runScript(t, dir, tmp, "test.sh", "SHOAL_INSTALL=")
+	stub(t, dir, map[string]string{"go": `echo go >>"$TMPDIR/calls"`, "hack/test/packages.sh": "bash hack/tools/setup.sh absent1 new absent2"})
+	out, err := runScript(t, dir, tmp, "test/run.sh", "SHOAL_INSTALL=")
 	if err == nil || !strings.Contains(string(out), "lack these packages: absent1 absent2\n") {
 		t.Errorf("%v\n%s", err, indent(out))
 	}

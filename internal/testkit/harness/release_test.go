@@ -51,7 +51,7 @@ func TestReleaseNeedsACleanCommit(t *testing.T) {
 		{"git checkout -q .gitignore; git tag v0.50.0", "the tag must be v0.5.PATCH"},
 		{"git tag -d v0.50.0; git tag v0.5.1", ""},
 	} {
-		shell(t, dir, step.change+"; bash hack/releasable.sh", step.failure)
+		shell(t, dir, step.change+"; bash hack/release/releasable.sh", step.failure)
 	}
 }
 
@@ -72,23 +72,23 @@ const unfixed = "99.0.0"
 
 func TestVulnerabilityScan(t *testing.T) {
 	dir := tree(t, map[string]string{
-		"go.mod":                     "module app\n\ngo 1.26\n",
-		"main.go":                    "package main\nimport \"strings\"\nfunc main() { println(strings.ToUpper(\"a\")) }\n",
-		"linked/GO-2026-0001.json":   advisory("GO-2026-0001", affected("stdlib", unfixed, "strings", "ToUpper")),
-		"unlinked/GO-2026-0002.json": advisory("GO-2026-0002", affected("stdlib", unfixed, "strings", "ToTitleSpecial")),
-		"hack/vuln-accepted.txt":     "GO-2026-0001 accepted It converts only constants.\nGO-2026-0001 unexplained\n",
+		"go.mod":                         "module app\n\ngo 1.26\n",
+		"main.go":                        "package main\nimport \"strings\"\nfunc main() { println(strings.ToUpper(\"a\")) }\n",
+		"linked/GO-2026-0001.json":       advisory("GO-2026-0001", affected("stdlib", unfixed, "strings", "ToUpper")),
+		"unlinked/GO-2026-0002.json":     advisory("GO-2026-0002", affected("stdlib", unfixed, "strings", "ToTitleSpecial")),
+		"hack/release/vuln-accepted.txt": "GO-2026-0001 accepted It converts only constants.\nGO-2026-0001 unexplained\n",
 	})
 	down := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }))
 	defer down.Close()
 	shell(t, dir, ". hack/flags.sh; go build -ldflags -w -o bin/app .; ln bin/app bin/accepted; ln bin/app bin/unexplained; mkdir empty", "")
 	for _, c := range []struct{ database, line, failure string }{
-		{"file://$PWD/unlinked", "govulncheck.sh bin/app", ""},
-		{"file://$PWD/linked", "govulncheck.sh bin/accepted", ""},
-		{"file://$PWD/linked", "govulncheck.sh bin/app bin/accepted", "vuln: bin/app has GO-2026-0001"},
-		{"file://$PWD/linked", "govulncheck.sh bin/unexplained", "vuln: bin/unexplained has GO-2026-0001"},
-		{"file://$PWD/unlinked", "govulncheck.sh ./main.go bin/app", "main.go could not be scanned"},
-		{"file://$PWD/empty", "vuln.sh", "cannot get the vulnerability database"},
-		{down.URL, "vuln.sh", "cannot get the vulnerability database from " + down.URL},
+		{"file://$PWD/unlinked", "release/govulncheck.sh bin/app", ""},
+		{"file://$PWD/linked", "release/govulncheck.sh bin/accepted", ""},
+		{"file://$PWD/linked", "release/govulncheck.sh bin/app bin/accepted", "vuln: bin/app has GO-2026-0001"},
+		{"file://$PWD/linked", "release/govulncheck.sh bin/unexplained", "vuln: bin/unexplained has GO-2026-0001"},
+		{"file://$PWD/unlinked", "release/govulncheck.sh ./main.go bin/app", "main.go could not be scanned"},
+		{"file://$PWD/empty", "release/vuln.sh", "cannot get the vulnerability database"},
+		{down.URL, "release/vuln.sh", "cannot get the vulnerability database from " + down.URL},
 	} {
 		shell(t, dir, "SHOAL_VULNDB="+c.database+" bash hack/"+c.line, c.failure)
 	}
@@ -113,15 +113,15 @@ func TestReleaseRefusesKnownVulnerabilities(t *testing.T) {
 	shell(t, dir, ". hack/flags.sh; go build -ldflags -w -o bin/app .; mkdir empty", "")
 	const allow = "SHOAL_ALLOW_VULNERABLE_GO=true "
 	for _, c := range []struct{ database, line, failure string }{
-		{"fixed", "bash hack/scan.sh go", ""},
-		{"library", "bash hack/scan.sh go", "has GO-2026-0002; install a newer Go, or set SHOAL_ALLOW_VULNERABLE_GO=true"},
-		{"compiler", "bash hack/scan.sh go", "has GO-2026-0003;"},
-		{"library", allow + "bash hack/scan.sh go", ""},
-		{"library", allow + "bash hack/govulncheck.sh bin/app", ""},
-		{"both", allow + "bash hack/govulncheck.sh bin/app", "bin/app has GO-2026-0004"},
-		{"empty", allow + "bash hack/scan.sh go", "cannot get the vulnerability database"},
-		{"empty", "bash hack/scan.sh binaries", "cannot get the vulnerability database"},
-		{"empty", "SHOAL_SKIP_SCAN=true bash hack/scan.sh binaries", ""},
+		{"fixed", "bash hack/release/scan.sh go", ""},
+		{"library", "bash hack/release/scan.sh go", "has GO-2026-0002; install a newer Go, or set SHOAL_ALLOW_VULNERABLE_GO=true"},
+		{"compiler", "bash hack/release/scan.sh go", "has GO-2026-0003;"},
+		{"library", allow + "bash hack/release/scan.sh go", ""},
+		{"library", allow + "bash hack/release/govulncheck.sh bin/app", ""},
+		{"both", allow + "bash hack/release/govulncheck.sh bin/app", "bin/app has GO-2026-0004"},
+		{"empty", allow + "bash hack/release/scan.sh go", "cannot get the vulnerability database"},
+		{"empty", "bash hack/release/scan.sh binaries", "cannot get the vulnerability database"},
+		{"empty", "SHOAL_SKIP_SCAN=true bash hack/release/scan.sh binaries", ""},
 	} {
 		shell(t, dir, "SHOAL_VULNDB=file://$PWD/"+c.database+" "+c.line, c.failure)
 	}

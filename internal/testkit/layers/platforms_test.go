@@ -36,7 +36,7 @@ func TestTypesForArm64(t *testing.T) {
 	checkTypes(t, listSources(t, "linux", "arm64", module+"cli/peer", module+"cli/peer-containerd"), "arm64", 50)
 }
 
-// clientPlatforms are the systems other than Linux that hack/client.sh builds for.
+// clientPlatforms are the systems other than Linux that hack/release/client.sh builds for.
 var clientPlatforms = map[string]string{"darwin": "arm64", "windows": "amd64"}
 
 // TestClientTypesForOtherSystems finds a system call or a Linux-only file in the client.

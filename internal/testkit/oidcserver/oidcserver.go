@@ -101,7 +101,7 @@ var install = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("find the repository: %w", err)
 	}
-	npm := exec.Command("bash", filepath.Join(filepath.Dir(strings.TrimSpace(string(mod))), "hack", "npm.sh"), "oidc")
+	npm := exec.Command("bash", filepath.Join(filepath.Dir(strings.TrimSpace(string(mod))), "hack/tools/npm.sh"), "oidc")
 	npm.Stderr = os.Stderr
 	modules, err := npm.Output()
 	if err != nil {

@@ -79,7 +79,7 @@ var build = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("find the repository: %w", err)
 	}
-	script := filepath.Join(filepath.Dir(strings.TrimSpace(string(mod))), "hack", "s3server.sh")
+	script := filepath.Join(filepath.Dir(strings.TrimSpace(string(mod))), "hack/tools/s3server.sh")
 	var complaint bytes.Buffer
 	tool := exec.Command("bash", script)
 	tool.Stderr = &complaint

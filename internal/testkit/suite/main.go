@@ -1,5 +1,5 @@
-// Command suite runs the end-to-end tests of hack/tiers.txt, each in a process of its own, repeats tests under load, and measures
-// their CPU time. hack/test.sh and hack/stress.sh call it.
+// Command suite runs the end-to-end tests of hack/test/tiers.txt, each in a process of its own, repeats tests under load, and measures
+// their CPU time. hack/test/run.sh and hack/test/stress.sh call it.
 //
 //	suite run [FLAGS] TEST-BINARY
 //	suite stress [FLAGS] [PACKAGE[:TEST]...]
@@ -36,13 +36,13 @@ func main() {
 }
 
 func readTiers() ([]test, error) {
-	text, err := os.ReadFile("hack/tiers.txt")
+	text, err := os.ReadFile("hack/test/tiers.txt")
 	if err != nil {
 		return nil, err
 	}
 	all, err := parseTiers(string(text))
 	if err != nil {
-		return nil, fmt.Errorf("hack/tiers.txt: %w", err)
+		return nil, fmt.Errorf("hack/test/tiers.txt: %w", err)
 	}
 	return all, nil
 }

@@ -128,7 +128,7 @@ func (s *stress) report(ctx context.Context, t target) {
 func (s *stress) link(ctx context.Context, dir, binary string) (string, error) {
 	s.linking.Lock()
 	defer s.linking.Unlock()
-	if out, err := exec.CommandContext(ctx, "bash", "hack/test-binary.sh", dir, binary).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, "bash", "hack/test/build-package.sh", dir, binary).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build: %w\n%s", err, out)
 	}
 	return filepath.Abs(binary)

@@ -67,7 +67,7 @@ func TestTargetsOf(t *testing.T) {
 		"b:TestB a:TestA a b:TestC b:TestB": "[a b (2 tests)] <nil>",
 		"e2e":                               "[e2e:TestFast] <nil>",
 		"e2e:TestSlow mesh:TestA":           "[mesh:TestA e2e:TestSlow] <nil>",
-		"e2e:TestOther":                     "[] hack/tiers.txt has no TestOther",
+		"e2e:TestOther":                     "[] hack/test/tiers.txt has no TestOther",
 	} {
 		if got := fmt.Sprint(targetsOf(strings.Fields(specs), tiers)); got != want {
 			t.Errorf("%s: %s, want %s", specs, got, want)

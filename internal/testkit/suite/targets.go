@@ -62,7 +62,7 @@ func targetsOf(specs []string, tiers []test) (targets []target, err error) {
 	for _, spec := range slices.Compact(slices.Sorted(slices.Values(specs))) {
 		dir, name, _ := strings.Cut(spec, ":")
 		if dir == labs && name != "" && !slices.ContainsFunc(tiers, func(t test) bool { return t.name == name }) {
-			return nil, fmt.Errorf("hack/tiers.txt has no %s", name)
+			return nil, fmt.Errorf("hack/test/tiers.txt has no %s", name)
 		}
 		byDir[dir] = append(byDir[dir], name)
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// The tiers; hack/tiers.txt says which command runs which.
+// The tiers; hack/test/tiers.txt says which command runs which.
 const (
 	fast = "fast"
 	slow = "slow"
@@ -20,7 +20,7 @@ const (
 // turns is the number of parts into which `just test --turn` divides the slow tier.
 const turns = 4
 
-// test is one line of hack/tiers.txt.
+// test is one line of hack/test/tiers.txt.
 type test struct {
 	tier string
 	// name is that of a test or subtest of package e2e.

@@ -26,7 +26,7 @@ func parsed(t *testing.T, text string) []test {
 
 func listed(t *testing.T) []test {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, "hack/tiers.txt"))
+	text, err := os.ReadFile(filepath.Join(root, "hack/test/tiers.txt"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,13 +75,13 @@ func TestEveryTestHasATier(t *testing.T) {
 	parallel := e2eTests(t)
 	for name := range parallel {
 		if !slices.ContainsFunc(all, func(one test) bool { return one.name == name }) {
-			t.Errorf("hack/tiers.txt lacks %s", name)
+			t.Errorf("hack/test/tiers.txt lacks %s", name)
 		}
 	}
 	for _, one := range all {
 		top, _, _ := strings.Cut(one.name, "/")
 		if shares, exists := parallel[top]; !exists {
-			t.Errorf("hack/tiers.txt names %s, which is no test of e2e", top)
+			t.Errorf("hack/test/tiers.txt names %s, which is no test of e2e", top)
 		} else if shares == one.alone {
 			t.Errorf("%s: a test runs alone exactly if it does not call t.Parallel", one.name)
 		}

@@ -13,7 +13,7 @@ import (
 // compile runs the real parser without loading the profile, and returns the regular expressions that it makes of the globs.
 func compile(t *testing.T, text string) map[string]*regexp.Regexp {
 	t.Helper()
-	root := os.Getenv("SHOAL_UNPACKED") // see hack/setup.sh
+	root := os.Getenv("SHOAL_UNPACKED") // see hack/tools/setup.sh
 	parser := exec.Command(root+"/sbin/apparmor_parser", "--skip-kernel-load", "--skip-cache", "--dump=rule-exprs",
 		"--config-file="+os.DevNull, "--base="+root+"/etc/apparmor.d", "--kernel-features="+root+"/etc/apparmor.d/"+abi)
 	parser.Stdin = strings.NewReader(text)

@@ -169,7 +169,7 @@ func startNginx(t *testing.T, servers map[string]string) *http.Client {
 	command := exec.Command(os.Getenv("SHOAL_UNPACKED")+"/usr/sbin/nginx", "-e", "stderr", "-p", dir, "-c", "nginx.conf")
 	command.Dir, command.Stderr, command.SysProcAttr = dir, os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := command.Start(); err != nil {
-		t.Fatalf("%v: run `bash hack/setup.sh nginx`, and source hack/flags.sh", err)
+		t.Fatalf("%v: run `bash hack/tools/setup.sh nginx`, and source hack/flags.sh", err)
 	}
 	t.Cleanup(func() { _, _ = command.Process.Kill(), command.Wait() })
 	socket := filepath.Join(dir, "nginx.sock")

@@ -1,4 +1,4 @@
-// Package page serves the web UI's static files, which hack/console.sh builds from src, the manual, and the two login endpoints.
+// Package page serves the web UI's static files, which hack/build/console.sh builds from src, the manual, and the two login endpoints.
 //
 // The UI uses a bearer token and no cookies, because a browser sends cookies to every port of a host, including NodePorts.
 package page
