@@ -39,6 +39,7 @@ func TestVolumeMigration(t *testing.T) {
 		{"an interruption before any write is resumed or rolled back", m.interruptions},
 		{"a damaged copy and a changed source are noticed", m.verification},
 		{"a migration to replicated survives the death of its peer", m.toReplicated},
+		{"an administrator's kubeconfig is enough for the volume's commands", m.throughAPI},
 		{"a replicated claim becomes local", m.toLocal},
 	})
 }
@@ -248,8 +249,34 @@ func (m migrating) toReplicated(t *testing.T) {
 	m.unused(t, movedClaim)
 }
 
+// asAdministrator makes a command use the API instead of the admin socket, as the client does.
+func (m migrating) asAdministrator(args ...string) []string {
+	return append(args, "--kubeconfig", filepath.Join(m.Peers[0].Dir, "kubeconfig"))
+}
+
+func (m migrating) throughAPI(t *testing.T) {
+	editor := filepath.Join(m.Dir, "editor.conf")
+	m.says(t, "kubeconfig", "--user", "editor", "-o", editor)
+	m.kubectl(t, "-n", movedNamespace, "create", "rolebinding", "editor", "--clusterrole", "edit", "--user", "editor")
+	passphrase := filepath.Join(m.Dir, "passphrase")
+	must(t, os.WriteFile(passphrase, []byte("second"), 0o600))
+	m.apply(t, movedNamespace, holder("data", ""))
+	m.in(t, movedNamespace, "data", "true")
+	for want, args := range map[string][]string{
+		"0 lost":                 {"volume", "scrub", movedClaim},
+		"Changed the passphrase": {"volume", "passphrase", movedClaim, "--passphrase-file", passphrase},
+		"Pod moved/data":         {"explain-placement", movedClaim},
+	} {
+		m.fails(t, slices.Concat(args, []string{"--kubeconfig", editor}), "needs an administrator's kubeconfig")
+		wants(t, m.says(t, m.asAdministrator(args...)...), want)
+	}
+	m.fails(t, m.asAdministrator("volume", "delete", m.settled(t).Spec.CSI.VolumeHandle), "still refers to")
+	m.stop(t, movedNamespace, "data")
+}
+
 func (m migrating) toLocal(t *testing.T) {
-	wants(t, m.says(t, m.migrate("--class", "local", "--node", "peer-2", "--yes")...), "is migrated", "Set storageClassName: local")
+	toLocal := m.asAdministrator(m.migrate("--class", "local", "--node", "peer-2", "--yes")...)
+	wants(t, m.says(t, toLocal...), "is migrated", "Set storageClassName: local")
 	if m.settled(t); m.podSees(t) != "peer-2" {
 		t.Error("the pod does not follow its claim")
 	}
