@@ -43,7 +43,7 @@ func (d *Disk) openRecent(dir string, valid bool) (notes []protocol.RecentWrite,
 }
 
 // NoteRecent keeps notes for the next [OpenCached]. It has one caller at a time, and writes only to tmpfs. If that is full, it removes all notes,
-// since an incomplete list would hide differences. After an error the writes must not be carried out.
+// since an incomplete list would hide differences. After an error the caller must not execute the writes.
 func (d *Disk) NoteRecent(notes []protocol.RecentWrite) error {
 	if len(notes) == 0 || d.recent == nil || d.recent.failed {
 		return nil
