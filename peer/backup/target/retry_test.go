@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -69,22 +70,35 @@ func first(count int64, fault s3server.Fault, match func(*http.Request) bool) fu
 func isDownload(r *http.Request) bool { return r.Method == http.MethodGet && r.URL.RawQuery == "" }
 
 func TestOneRequestInTwentyFailing(t *testing.T) {
-	proxy := s3server.Start(t, "backups").Proxy(t, s3server.OneIn(20))
+	var failedParts atomic.Int64
+	oneInTwenty := s3server.OneIn(20)
+	proxy := s3server.Start(t, "backups").Proxy(t, func(r *http.Request) s3server.Fault {
+		fault := oneInTwenty(r)
+		if fault != s3server.None && r.URL.Query().Has("partNumber") {
+			failedParts.Add(1)
+		}
+		return fault
+	})
 	place := bucketAt(t, proxy.Address)
-	files := map[string][]byte{"volume": noise(7*partBytes + 1), "exact": noise(partBytes), "empty": nil}
-	total := int64(8*partBytes + 1)
+	var files [][]byte
 	for i := range 60 {
-		files[fmt.Sprint("blob-", i)] = noise(200_000 + i)
-		total += int64(200_000 + i)
+		files = append(files, noise(200_000+i))
 	}
-	for name, content := range files {
-		if err := put(t.Context(), place, name, content); err != nil {
-			t.Fatal(name, err)
+	// The order decides which requests fail. Here the first fault hits a part in the middle of the largest file.
+	files = slices.Insert(files, 7, noise(7*partBytes+1), noise(partBytes), nil)
+	total := 0
+	for i, content := range files {
+		total += len(content)
+		if err := put(t.Context(), place, fmt.Sprint("file-", i), content); err != nil {
+			t.Fatal(i, err)
 		}
 	}
-	for name, want := range files {
-		if got, err := get(t.Context(), place, name); err != nil || !bytes.Equal(got, want) {
-			t.Errorf("%s: %d of %d bytes, %v", name, len(got), len(want), err)
+	if failedParts.Load() == 0 {
+		t.Error("no fault has hit a multipart upload")
+	}
+	for i, want := range files {
+		if got, err := get(t.Context(), place, fmt.Sprint("file-", i)); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("file %d: %d of %d bytes, %v", i, len(got), len(want), err)
 		}
 	}
 	sent, received := float64(proxy.Sent.Load())/float64(total), float64(proxy.Received.Load())/float64(total)
