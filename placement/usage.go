@@ -9,7 +9,7 @@ import (
 )
 
 // NodeUsage is what a node has granted to pods of other shards, which this view does not hold. The node is the authority on its capacity,
-// and reports its usage in each reply to a reservation and whenever the usage changes.
+// and reports its usage in each reply to a reservation. A leader asks for a newer report only while it has pods to place or to move.
 type NodeUsage struct {
 	Node    string
 	Granted Resources // Pods is the number of those pods

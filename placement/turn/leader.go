@@ -65,7 +65,7 @@ type Leader struct {
 	surprises map[string]int
 	// lastReason holds, per pending pod, the last reported reason why it is unschedulable.
 	lastReason map[types.NamespacedName]string
-	// reports holds the usage reports of the nodes that run pods of other shards.
+	// reports holds the usage reports of the nodes that run pods of other shards. An entry is deleted with its node.
 	reports map[string]report
 	// heard is when each node last reported its usage, or failed to answer.
 	heard map[string]time.Time
@@ -128,6 +128,7 @@ func (l *Leader) Learn(object placement.Object, gone bool) {
 		delete(l.unanswered, object.Name)
 		delete(l.surprises, object.Name)
 		delete(l.heard, object.Name)
+		delete(l.reports, object.Name)
 	case *corev1.Namespace:
 		delete(l.resting, placement.Ref{Kind: placement.KindGates, NamespacedName: types.NamespacedName{Namespace: object.Name}})
 	}

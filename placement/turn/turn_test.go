@@ -169,6 +169,21 @@ func TestNodesAreAskedForRoomThatOthersHaveLeft(t *testing.T) {
 	}
 }
 
+func TestReportOfADeletedNodeIsDropped(t *testing.T) {
+	l := newLeader(node("a", "1"))
+	l.Learn(pod("first", "100m"), false)
+	turn := begin(t, l, now)
+	turn.answer(used("a", "900m", 1))
+	turn.end()
+	if len(l.reports) != 1 {
+		t.Fatalf("got %d reports, want that of the node", len(l.reports))
+	}
+	l.Learn(node("a", "1"), true)
+	if len(l.reports) != 0 {
+		t.Errorf("the leader still has the reports %v", l.reports)
+	}
+}
+
 func claimed(name string, claims ...string) *corev1.Pod {
 	p := pod(name, "100m")
 	for _, claim := range claims {
