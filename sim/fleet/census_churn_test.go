@@ -67,6 +67,7 @@ func (c *churn) run() {
 		c.remove(name)
 	}
 	until(c.t, 2*time.Minute, "the round's objects are gone", c.gone)
+	c.refreshUsage()
 	for _, guest := range guests {
 		c.must(nil, c.fleet.Stop(guest))
 		c.must(nil, c.client.CoreV1().Nodes().Delete(c.ctx, guest.Name, metav1.DeleteOptions{}))
@@ -132,6 +133,28 @@ func (c *churn) remove(name string) {
 		c.client.NetworkingV1().NetworkPolicies(lastingNamespace).Delete(c.ctx, name, options),
 		c.client.BatchV1().Jobs(lastingNamespace).Delete(c.ctx, name, options),
 	))
+}
+
+// refreshUsage makes the round's shard leaders ask the nodes for new usage reports, by giving each leader a pod that fits nowhere. Until it
+// has a pending pod, a leader keeps each node's last report with the pods that ran then. That is bounded, but grows with every new shard.
+func (c *churn) refreshUsage() {
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "pending"}, Spec: template("pending").Spec}
+	pod.Spec.NodeSelector = map[string]string{corev1.LabelHostname: "none"}
+	for _, name := range c.names() { // the same name has the same shard
+		c.must(c.client.CoreV1().Namespaces().Create(c.ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}))
+	}
+	for _, namespace := range append(c.names(), lastingNamespace) {
+		until(c.t, time.Minute, "a pod is created in "+namespace, func() error {
+			_, err := c.client.CoreV1().Pods(namespace).Create(c.ctx, pod, metav1.CreateOptions{})
+			return err
+		})
+	}
+	time.Sleep(3 * time.Second) // wall time: none, the churn runs in a fleet
+	c.must(nil, c.client.CoreV1().Pods(lastingNamespace).Delete(c.ctx, pod.Name, metav1.DeleteOptions{}))
+	for _, name := range c.names() {
+		c.must(nil, c.client.CoreV1().Namespaces().Delete(c.ctx, name, metav1.DeleteOptions{}))
+	}
+	until(c.t, 2*time.Minute, "the pending pods are gone", c.gone)
 }
 
 func (c *churn) gone() error {
