@@ -42,6 +42,19 @@ func (s Service) On(nodes map[string]bool) bool {
 	return false
 }
 
+// ReadyOutside reports whether the Service has a ready endpoint on another node than this one.
+func (s Service) ReadyOutside(node string) bool {
+	for _, slice := range s.Slices {
+		for i := range slice.Endpoints {
+			e := &slice.Endpoints[i]
+			if e.NodeName != nil && *e.NodeName != node && (e.Conditions.Ready == nil || *e.Conditions.Ready) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // Index is the current set of Services and EndpointSlices. It is not safe for concurrent use.
 type Index struct {
 	services map[types.NamespacedName]*corev1.Service

@@ -98,3 +98,24 @@ func contents(x *Index) map[types.NamespacedName]Service {
 	}
 	return out
 }
+
+func TestReadyOutside(t *testing.T) {
+	on := func(node string, ready *bool) discoveryv1.Endpoint {
+		return discoveryv1.Endpoint{NodeName: &node, Conditions: discoveryv1.EndpointConditions{Ready: ready}}
+	}
+	for name, c := range map[string]struct {
+		endpoint discoveryv1.Endpoint
+		want     bool
+	}{
+		"ready on another node": {on("b", new(true)), true},
+		"without a condition":   {on("b", nil), true},
+		"not ready":             {on("b", new(false)), false},
+		"on this node":          {on("a", new(true)), false},
+		"without a node":        {discoveryv1.Endpoint{}, false},
+	} {
+		service := Service{Slices: []*discoveryv1.EndpointSlice{{Endpoints: []discoveryv1.Endpoint{c.endpoint}}}}
+		if got := service.ReadyOutside("a"); got != c.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}

@@ -69,6 +69,8 @@ type Config struct {
 	Allocatable func() corev1.ResourceList
 	// Frozen reports whether a pod stands still for a volume's sake, which its probes do not hold against it; optional.
 	Frozen func(types.UID) bool
+	// ServedElsewhere reports whether a Service has a ready endpoint on another node; optional.
+	ServedElsewhere func(service types.NamespacedName) bool
 	// LeaseDriver is the CSI driver whose volumes freeze their pods on this node when a lease expires; "" if there is none.
 	LeaseDriver string
 	// Exempt tells the watchdog whether a singleton pod keeps running without the node's lease; optional.
@@ -106,6 +108,9 @@ func (cfg Config) complete() (Config, error) {
 	}
 	if cfg.Allocatable == nil {
 		cfg.Allocatable = func() corev1.ResourceList { return nil }
+	}
+	if cfg.ServedElsewhere == nil {
+		cfg.ServedElsewhere = func(types.NamespacedName) bool { return false }
 	}
 	if cfg.Frozen == nil {
 		cfg.Frozen = func(types.UID) bool { return false }

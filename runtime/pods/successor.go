@@ -67,8 +67,8 @@ func (w *worker) otherWriters(namespace string, targets []writers.Target) (delet
 	return deleted, staying
 }
 
-// noteSuccessor tells the plan of a deleted Compose replica that a rolling update has started its successor on this node, as it does for a
-// service with a volume. Compose has no preStop hook with which the replica could outlast its endpoint.
+// noteSuccessor tells the plan of a deleted Compose replica that other pods take over its requests: a successor on this node, or any ready
+// replica on another node. Compose has no preStop hook with which the replica could outlast its endpoint.
 func (w *worker) noteSuccessor() {
 	w.mu.Lock()
 	pod := w.pod
@@ -84,6 +84,7 @@ func (w *worker) noteSuccessor() {
 		return other.active() && next.DeletionTimestamp == nil && next.Namespace == pod.Namespace &&
 			next.Labels[composepod.ServiceLabel] == service && controllerOf(next) != controllerOf(pod)
 	})
+	found = found || w.host.cfg.ServedElsewhere(types.NamespacedName{Namespace: pod.Namespace, Name: service})
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.state.Superseded = w.state.Superseded || found

@@ -13,6 +13,7 @@ import (
 	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/evacuation"
 	"shoal/runtime/engine"
+	"shoal/runtime/pods"
 	"shoal/runtime/pods/podstest"
 )
 
@@ -180,6 +181,23 @@ func TestSupersededReplicaOutlastsItsEndpoint(t *testing.T) {
 		r.agent.Upsert(newPod("old", ofService("web", "a"), terminating))
 		r.agent.Upsert(newPod("only", ofService("db", "c"), terminating))
 		for _, want := range []int{2, 1} {
+			if after(evacuation.Linger * 3 / 4); len(r.engine.RunningPods()) != want {
+				t.Errorf("the pods %v run, want %d", r.engine.RunningPods(), want)
+			}
+		}
+	})
+}
+
+func TestReplicaOutlastsItsEndpointIfAnotherNodeServes(t *testing.T) {
+	bubble(t, func(t *testing.T, r *rig) {
+		r.configure = func(c *pods.Config) {
+			c.ServedElsewhere = func(service types.NamespacedName) bool { return service.Name == "web" }
+		}
+		r.start(newPod("old", ofService("web", "a")), newPod("only", ofService("db", "c")))
+		r.expectRunning("at first", "old only")
+		r.agent.Upsert(newPod("old", ofService("web", "a"), terminating))
+		r.agent.Upsert(newPod("only", ofService("db", "c"), terminating))
+		for _, want := range []int{1, 0} {
 			if after(evacuation.Linger * 3 / 4); len(r.engine.RunningPods()) != want {
 				t.Errorf("the pods %v run, want %d", r.engine.RunningPods(), want)
 			}
