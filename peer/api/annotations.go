@@ -99,7 +99,7 @@ func (annotationWarnings) Validate(ctx context.Context, a admission.Attributes, 
 // userAnnotations are the annotations below shoal.io/ that users write.
 var userAnnotations = []string{
 	"access-log", "acme-retry", "after", "all-ports", "backup", "compress", "ignore-last-replica", "keep", "login", "names", "net-sysctls",
-	"on-exit", "on-failure", "oom-kill", "ready-port", "resolver", "seed", "shared-with", "stop-signal", "sync", "ulimits", "user",
+	"on-exit", "on-crash", "on-failure", "oom-kill", "ready-port", "resolver", "seed", "shared-with", "stop-signal", "sync", "ulimits", "user",
 	"endpoint-mode", "host-gateway",
 }
 
