@@ -26,7 +26,7 @@ import (
 type volumesCommand struct {
 	For    time.Duration `help:"How long to go on." default:"1h"`
 	Seed   int64         `help:"Of everything that is drawn. Default: one of its own, which is printed."`
-	Faults []string      `help:"Which faults: see docs/testing.md. Default: all."`
+	Faults []string      `help:"Which faults: see e2e/robustness/volumefaults.go. Default: all."`
 	Binary string        `help:"The peer's executable." default:"bin/peer"`
 	Out    string        `help:"Directory for what a failure leaves behind." default:"."`
 }

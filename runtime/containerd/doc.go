@@ -13,7 +13,7 @@
 // shim, of the system's containerd and of releases before 0.3 are containerd's tasks instead.
 //
 // Pods that must never run twice (SandboxSpec.Identity) are the exception: when the peer stops calling Renewed because it lost its lease or died,
-// the daemon kills their processes. Package fence describes how, and its limits.
+// the daemon freezes or kills their processes. Package fence describes how, and its limits.
 //
 // The daemon (StartDaemon) and the shim are separate binaries; see runtime/containerd/embedded and runtime/containerd/daemon.
 package containerd

@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// The thresholds of mass-eviction protection (the brake), as documented in ARCHITECTURE.md. They are repeated here so that a changed default is
+// The thresholds of mass-eviction protection (the brake), as in docs/design/failure.md. They are repeated here so that a changed default is
 // noticed.
 const (
 	brakeNodes  = 3

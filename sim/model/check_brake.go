@@ -29,7 +29,7 @@ func newBrakeCheck() brakeCheck {
 // brakeLag is how long a decision may be in flight.
 const brakeLag = 500 * time.Millisecond
 
-// The thresholds that ARCHITECTURE.md promises. They are repeated here so that a changed default is noticed.
+// The thresholds that docs/design/failure.md promises. They are repeated here so that a changed default is noticed.
 const (
 	brakeNodes = 3
 	brakeShare = 0.55
