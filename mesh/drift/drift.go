@@ -14,6 +14,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"shoal/internal/background"
 )
 
 // Part is a component's configuration in the kernel.
@@ -100,8 +102,8 @@ const (
 
 // Run watches and repairs until ctx is cancelled.
 func (r *Reconciler) Run(ctx context.Context) error {
-	var watching sync.WaitGroup
-	defer watching.Wait()
+	ctx, watching := background.New(ctx)
+	defer watching.Stop()
 	watch := r.config.Watch
 	if watch == nil {
 		watch = Watch

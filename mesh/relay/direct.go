@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"shoal/internal/background"
 	"shoal/internal/sleep"
 )
 
@@ -104,10 +105,10 @@ func (d *Direct) Verified() map[string]netip.AddrPort {
 
 // Run watches the paths until ctx ends.
 func (d *Direct) Run(ctx context.Context) error {
-	var watchers sync.WaitGroup
-	defer watchers.Wait()
+	ctx, watchers := background.New(ctx)
+	defer watchers.Stop()
 	for {
-		if d.follow(ctx, d.Neighbors(), &watchers) {
+		if d.follow(ctx, d.Neighbors(), &watchers.WaitGroup) {
 			d.Changed()
 		}
 		if sleep.For(ctx, directEvery) != nil {

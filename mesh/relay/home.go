@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/yamux"
+
+	"shoal/internal/background"
 )
 
 const (
@@ -39,10 +41,10 @@ type Home struct {
 // Run is at home at others until ctx ends.
 func (h *Home) Run(ctx context.Context) error {
 	h.open = map[string]*yamux.Session{}
-	var sessions sync.WaitGroup
-	defer sessions.Wait()
+	ctx, sessions := background.New(ctx)
+	defer sessions.Stop()
 	for {
-		if h.settle(ctx, &sessions) == 0 && ctx.Err() == nil {
+		if h.settle(ctx, &sessions.WaitGroup) == 0 && ctx.Err() == nil {
 			h.Log.Warn("no other peer relays to this peer, so it is unreachable: at least one peer must accept inbound connections")
 		}
 		select {

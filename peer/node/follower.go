@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 
 	"shoal/consensus"
+	"shoal/internal/background"
 	"shoal/peer/state/feed"
 	"shoal/runtime/pods"
 )
@@ -65,8 +66,8 @@ func (f *follower) Run(ctx context.Context, changed func(kind, namespace, name s
 // apply passes the feeds' changes to the bindings, and completes the bindings once all shards and the static pods are known.
 func (f *follower) apply(ctx context.Context) error {
 	complete := make(chan struct{})
-	var confirming sync.WaitGroup
-	defer confirming.Wait()
+	ctx, confirming := background.New(ctx)
+	defer confirming.Stop()
 	confirming.Go(func() {
 		if f.confirmAll(ctx) != nil {
 			return

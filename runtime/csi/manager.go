@@ -11,7 +11,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"sync"
 	"time"
 
 	rpc "github.com/container-storage-interface/spec/lib/go/csi"
@@ -21,6 +20,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/background"
 	"shoal/runtime/plugins"
 )
 
@@ -318,8 +318,8 @@ const (
 // Run unstages the volumes that no pod uses, until ctx is canceled. It works in the background, because only the detach waits for it. It also polls
 // the drivers' volume limits.
 func (m *Manager) Run(ctx context.Context) error {
-	var limits sync.WaitGroup
-	defer limits.Wait()
+	ctx, limits := background.New(ctx)
+	defer limits.Stop()
 	limits.Go(func() { m.pollLimits(ctx) })
 	for delay := minRetryDelay; ; {
 		var retry <-chan time.Time

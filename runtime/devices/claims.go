@@ -21,6 +21,7 @@ import (
 	dra "k8s.io/kubelet/pkg/apis/dra/v1"
 
 	"shoal/internal/atomicfile"
+	"shoal/internal/background"
 	"shoal/runtime/capacity"
 	"shoal/runtime/engine"
 	"shoal/runtime/plugins"
@@ -317,8 +318,8 @@ func (c *Claims) DevicesOf(pod types.UID) []capacity.ClaimedDevice {
 
 // Run gives back what no pod uses any more, and withdraws the devices of drivers that have gone, until ctx ends.
 func (c *Claims) Run(ctx context.Context) error {
-	var listening sync.WaitGroup
-	defer listening.Wait()
+	ctx, listening := background.New(ctx)
+	defer listening.Stop()
 	gone, withdraw := newDepartures(time.Now()), time.NewTimer(goneFor)
 	defer withdraw.Stop()
 	rearm := func() {
@@ -335,7 +336,7 @@ func (c *Claims) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-c.poked:
-			c.health.follow(ctx, &listening, c.drivers)
+			c.health.follow(ctx, &listening.WaitGroup, c.drivers)
 			gone.note(c.drivers.names(), time.Now())
 			rearm()
 		case <-again:

@@ -10,9 +10,9 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"sync"
 	"time"
 
+	"shoal/internal/background"
 	"shoal/internal/sleep"
 	"shoal/internal/stall"
 	"shoal/peer/backup/backupplan"
@@ -88,8 +88,8 @@ type loop struct {
 // Run completes backups until ctx ends.
 func (r *Runner) Run(ctx context.Context) {
 	l := &loop{Runner: r, monitor: monitor{checked: time.Now(), reread: time.Now()}, changed: make(chan struct{}, 1)}
-	var following sync.WaitGroup
-	defer following.Wait()
+	ctx, following := background.New(ctx)
+	defer following.Stop()
 	following.Go(func() { r.Book.Follow(ctx, l.wake) })
 	backoff := sleep.Backoff{First: time.Second, Max: time.Minute}
 	for ctx.Err() == nil {

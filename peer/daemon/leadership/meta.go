@@ -17,6 +17,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/bugs"
+	"shoal/internal/background"
 	"shoal/internal/gctune"
 	"shoal/mesh/membership"
 	"shoal/peer/api"
@@ -223,8 +224,8 @@ func (m *Meta) keepClaims(shared informers.SharedInformerFactory, definitions ca
 	})
 	supervisor := migrate.NewSupervisor(m.Events.Client, shared, m.ResumeMigrations, m.Log)
 	return func(ctx context.Context) {
-		var beside sync.WaitGroup
-		defer beside.Wait()
+		ctx, beside := background.New(ctx)
+		defer beside.Stop()
 		beside.Go(func() { supervisor.Run(ctx) })
 		beside.Go(func() {
 			for event := range m.Members.Subscribe(ctx) {

@@ -9,11 +9,11 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
+	"shoal/internal/background"
 	"shoal/internal/rules/nodehealth"
 	"shoal/internal/sleep"
 	"shoal/internal/sysmon"
@@ -121,8 +121,8 @@ func (m *Monitor) DataDiskStalled() time.Duration { return time.Duration(m.dataS
 
 // Run measures until ctx ends.
 func (m *Monitor) Run(ctx context.Context) error {
-	var tunnel sync.WaitGroup
-	defer tunnel.Wait()
+	ctx, tunnel := background.New(ctx)
+	defer tunnel.Stop()
 	tunnel.Go(func() { m.watchTunnel(ctx) })
 	for {
 		wait := sysmon.Together(round)

@@ -2,7 +2,6 @@ package controllers
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	storagev1 "k8s.io/api/storage/v1"
@@ -12,6 +11,8 @@ import (
 	"k8s.io/kubernetes/pkg/controller/volume/attachdetach"
 	"k8s.io/kubernetes/pkg/volume"
 	"k8s.io/kubernetes/pkg/volume/csi"
+
+	"shoal/internal/background"
 )
 
 // attachmentSync is how often attachments are compared with the nodes' status. It is kube-controller-manager's default.
@@ -53,8 +54,8 @@ func attachments(_ context.Context, e *environment, name string) (runner, error)
 			return
 		}
 		e.informers.StartWithContext(ctx) // starts the informers that this controller has added
-		var needless sync.WaitGroup
-		defer needless.Wait()
+		ctx, needless := background.New(ctx)
+		defer needless.Stop()
 		needless.Go(func() {
 			e.informers.WaitForCacheSync(ctx.Done())
 			wait.UntilWithContext(ctx, func(ctx context.Context) { e.deleteObsolete(ctx, client) }, attachmentSync)

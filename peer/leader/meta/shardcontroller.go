@@ -5,12 +5,12 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
-	"sync"
 	"time"
 
 	"shoal/consensus"
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
+	"shoal/internal/background"
 	"shoal/mesh/membership"
 	"shoal/peer/leader/shardplan"
 	"shoal/peer/liveness/heartbeat"
@@ -68,8 +68,8 @@ const (
 func (k *shardController) Run(ctx context.Context) error {
 	k.absent = shards.Absences{}
 	changed := make(chan struct{}, 1) // coalesces membership events
-	var watching sync.WaitGroup
-	defer watching.Wait()
+	ctx, watching := background.New(ctx)
+	defer watching.Stop()
 	watching.Go(func() {
 		for range k.members.Subscribe(ctx) {
 			select {

@@ -3,9 +3,9 @@ package logs
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
+	"shoal/internal/background"
 	"shoal/internal/logapi"
 	"shoal/internal/sleep"
 )
@@ -25,8 +25,8 @@ func (s *search) follow(ctx context.Context, more bool) {
 	}
 	_ = s.out.Send(&logapi.Record{Following: &logapi.Following{Since: cursor.Since, More: more}})
 
-	var forwarding sync.WaitGroup
-	defer forwarding.Wait()
+	ctx, forwarding := background.New(ctx)
+	defer forwarding.Stop()
 	stops := map[string]context.CancelFunc{}
 	start := func(node Node, st *stream) {
 		own := &logapi.Cursor{Since: cursor.Since, Nodes: map[string]*logapi.Checkpoint{node.Name: cursor.Nodes[node.Name]}}

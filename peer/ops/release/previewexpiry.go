@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/background"
 	"shoal/internal/rules/preview"
 	"shoal/peer/state/records"
 	"shoal/peer/volume/reclaim"
@@ -26,8 +26,8 @@ const (
 // ExpirePreviews deletes the previews that have expired or that a user has deleted, until ctx ends. It is for the leader of the meta shard. All
 // its state is in the records. While there are none, it only watches them.
 func (s *Service) ExpirePreviews(ctx context.Context) {
-	var sweeper sync.WaitGroup
-	defer sweeper.Wait()
+	ctx, sweeper := background.New(ctx)
+	defer sweeper.Stop()
 	var started atomic.Bool
 	changed := make(chan struct{}, 1)
 	s.Records.FollowPreviews(ctx, func() {

@@ -13,11 +13,11 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/internal/background"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
 )
@@ -96,8 +96,8 @@ func interval(c *pki.Cluster) time.Duration {
 // Follow keeps this peer's keys current until ctx is canceled. It reads the record when it changes, and polls only while it waits for something,
 // because most peers of a large cluster have no local replica of it.
 func (k *Keyring) Follow(ctx context.Context) error {
-	var following sync.WaitGroup
-	defer following.Wait()
+	ctx, following := background.New(ctx)
+	defer following.Stop()
 	following.Go(func() { k.Records.FollowKeys(ctx, k.wake) })
 	for changed := true; ; {
 		if changed || k.unread || k.problem != "" || rotating(k.Self.Cluster()) || len(k.Members.Alive()) < 2 {

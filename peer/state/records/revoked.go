@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shoal/consensus"
+	"shoal/internal/background"
 	"shoal/peer/pki"
 )
 
@@ -37,8 +38,8 @@ const revokeDelay = 2 * time.Second
 // Run reads the list shortly after each change, until ctx is canceled.
 func (l *Revoked) Run(ctx context.Context, records *Records) error {
 	changed := make(chan struct{}, 1)
-	var following sync.WaitGroup
-	defer following.Wait()
+	ctx, following := background.New(ctx)
+	defer following.Stop()
 	following.Go(func() {
 		records.follow(ctx, revokedKeys, func() {
 			select {

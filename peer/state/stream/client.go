@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shoal/internal/background"
 	"shoal/internal/sleep"
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"
@@ -70,8 +71,8 @@ func NewClient(config ClientConfig) *Client {
 
 // Run follows one feeder after another until ctx is canceled.
 func (c *Client) Run(ctx context.Context) error {
-	var saving sync.WaitGroup
-	defer saving.Wait()
+	ctx, saving := background.New(ctx)
+	defer saving.Stop()
 	saving.Go(func() { c.keepSaved(ctx) })
 	defer time.AfterFunc(useSavedAfter, c.useSaved).Stop()
 	c.setConnection(nil)

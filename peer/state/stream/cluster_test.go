@@ -36,8 +36,8 @@ func check(t testing.TB, err error) {
 	}
 }
 
-// background runs a loop until the test ends or stop is called.
-func background(t testing.TB, run func(context.Context) error) (stop func()) {
+// runInBackground runs a loop until the test ends or stop is called.
+func runInBackground(t testing.TB, run func(context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -91,7 +91,7 @@ func (c *cluster) link(self *pki.Peer) *transport.Link {
 		return address.String(), nil
 	}})
 	check(c.t, err)
-	background(c.t, link.Run)
+	runInBackground(c.t, link.Run)
 	return link
 }
 
@@ -118,7 +118,7 @@ func (c *cluster) feeder(name, zone string, host feed.Source) *feeder {
 		return fmt.Sprint(name), ok
 	}
 	s.Own = func(node string, pod feed.Object, gone bool) { c.own.Store(node+" "+pod.GetName(), !gone) }
-	return &feeder{s, self.ID, background(c.t, func(ctx context.Context) error { return s.Serve(ctx, listener) })}
+	return &feeder{s, self.ID, runInBackground(c.t, func(ctx context.Context) error { return s.Serve(ctx, listener) })}
 }
 
 // host is a guest's identity and port. While a feeder is in blocked, the guest's connections to it deliver nothing, and report no error.
@@ -175,7 +175,7 @@ func (h *host) start(t *testing.T, file string) (client *Client, stop func()) {
 			return blockable{conn, func() bool { _, blocked := h.blocked.Load(id); return blocked }}, err
 		},
 	})
-	return client, background(t, client.Run)
+	return client, runInBackground(t, client.Run)
 }
 
 func feederOf(c *Client) string {

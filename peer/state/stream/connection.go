@@ -47,6 +47,7 @@ func (c *Client) follow(ctx context.Context, feeder string, silence time.Duratio
 	ctx, end := context.WithCancelCause(ctx)
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
+	defer end(nil)
 	context.AfterFunc(ctx, func() { abort(socket) })
 	conn := &connection{
 		feeder: feeder, ended: ctx.Done(), calls: make(chan request), wake: make(chan struct{}, 1), isolated: make(chan struct{}),

@@ -165,7 +165,7 @@ func TestStreamContent(t *testing.T) {
 	t.Run("a feed passes a barrier", func(t *testing.T) {
 		queue := feed.NewQueue()
 		f := &feed.Feed{Host: guest, Shard: 1, Prefix: feed.Pods, Log: quiet, Apply: queue.From(1, feed.Pods)}
-		background(t, f.Run)
+		runInBackground(t, f.Run)
 		for i := range 20 {
 			name := fmt.Sprint("new-", i)
 			c.putPod("a", name, "pi-1", nil)

@@ -10,7 +10,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -27,6 +26,7 @@ import (
 	"k8s.io/client-go/tools/record"
 	"k8s.io/component-helpers/storage/volume"
 
+	"shoal/internal/background"
 	"shoal/peer/state/records"
 	"shoal/peer/volume/reclaim"
 	"shoal/placement/replvol"
@@ -150,8 +150,8 @@ func (k *Controller) Run(ctx context.Context, events record.EventRecorder) {
 	k.events = events
 	defer k.Volumes.Listen(func(string) { k.wake() })()
 	defer func() { k.contents.stop() }()
-	var following sync.WaitGroup
-	defer following.Wait()
+	ctx, following := background.New(ctx)
+	defer following.Stop()
 	following.Go(func() { k.Records.FollowLeaving(ctx, func() { k.notice(nil) }) })
 	following.Go(func() { k.Records.FollowBackups(ctx, func() { k.notice(nil) }) })
 	if !cache.WaitForCacheSync(ctx.Done(), k.synced...) {

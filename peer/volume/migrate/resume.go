@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	corelisters "k8s.io/client-go/listers/core/v1"
 
+	"shoal/internal/background"
 	"shoal/internal/rules/moves"
 	"shoal/internal/sleep"
 	"shoal/peer/ops/adminapi"
@@ -80,8 +81,8 @@ const superviseInterval = 10 * time.Second
 
 // Run works until ctx ends. While nothing moves, it only reads the informers.
 func (s *Supervisor) Run(ctx context.Context) {
-	var resuming sync.WaitGroup
-	defer resuming.Wait()
+	ctx, resuming := background.New(ctx)
+	defer resuming.Stop()
 	var busy sync.Map
 	for sleep.For(ctx, superviseInterval) == nil {
 		for _, namespace := range s.migratingNamespaces() {
