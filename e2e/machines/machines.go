@@ -193,6 +193,16 @@ func (m *machines) ip(ctx context.Context, commands string) error {
 	return nil
 }
 
+// nft applies a script in the hosts' network.
+func (m *machines) nft(ctx context.Context, script string) error {
+	command := exec.CommandContext(ctx, "ip", "netns", "exec", m.network, "nft", "-f", "-")
+	command.Stdin = strings.NewReader(script + "\n")
+	if out, err := command.CombinedOutput(); err != nil {
+		return fmt.Errorf("nft: %w: %s", err, out)
+	}
+	return nil
+}
+
 func (m *machines) removeNetwork(ctx context.Context) error {
 	if _, err := os.Stat("/run/netns/" + m.network); err != nil {
 		return nil

@@ -28,6 +28,8 @@ var steps = []step{
 	{name: "apparmor", help: "an exec sends signals, also with AppArmor as Ubuntu configures it", run: (*machines).apparmor},
 	{name: "nfs", help: "a pod mounts a directory that another host exports", run: (*machines).nfs},
 	{name: "reboot", help: "reboot one host after another", run: (*machines).reboot},
+	{name: "tunnel", help: "block the tunnel of one of three hosts, and unblock it", run: (*machines).loseTunnel},
+	{name: "host", help: "cut the power of one of three hosts, and boot it again", run: (*machines).loseHost},
 	{name: "backup", help: "back up the cluster and two volumes, check the backup, restore the volumes", run: (*machines).backup},
 	{name: "clone", help: "boot a copy of a host beside it", run: (*machines).clone},
 	{name: "power", help: "cut the power of all hosts at once while clients write", run: (*machines).power},
