@@ -24,7 +24,7 @@ if [ ! -x "$peer" ]; then
     source=$(mktemp -d "$peer.XXXXXX")
     trap 'rm -rf "$source"' EXIT
     git archive --format=tar "$commit" | tar -x -C "$source"
-    cp --parents "${today[@]}" "$source"
+    tar -c "${today[@]}" | tar -x -C "$source" # `cp --parents` of coreutils 9.1 overwrites no file once it has created a directory
     (
         cd "$source"
         mkdir .tools
