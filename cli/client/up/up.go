@@ -208,7 +208,7 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 		return err
 	}
 	d.releases.JobTimeout = c.Timeout
-	plan, err := d.releases.Plan(ctx, d.release, request)
+	plan, err := c.planWhenRecovered(ctx, std.Out, d, request)
 	if err == nil {
 		err = cmp.Or(d.images.checkState(ctx), d.checkStored(ctx), d.checkScope(ctx), d.checkOneOffs(ctx))
 	}
@@ -251,8 +251,7 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 		release, err = c.commit(ctx, std, d, request, plan)
 	default:
 		// This restores images that the registry has lost.
-		if err = d.images.push(ctx, std.Out); err == nil && release.State == releaseapi.Good && !c.Docker.NoWait &&
-			slices.ContainsFunc(release.Waiting, c.Docker.awaits) {
+		if err = d.images.push(ctx, std.Out); err == nil && c.isUnready(plan) {
 			err = fmt.Errorf("revision %d is not ready any more; `peer why -n %s WORKLOAD` finds the cause", release.Revision, d.namespace)
 		}
 	}

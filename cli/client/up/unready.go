@@ -1,0 +1,38 @@
+package up
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"shoal/internal/sleep"
+	"shoal/peer/ops/release/releaseapi"
+)
+
+// recoveryTime is how long an unchanged release has to become ready again. After a restart or a failover, a workload is unavailable until its new
+// pod has passed the health check and the Deployment's minReadySeconds.
+const recoveryTime = 30 * time.Second
+
+// isUnready reports whether a plan changes nothing in a good revision, although a workload that the command waits for is not ready.
+func (c *Command) isUnready(plan *releaseapi.Result) bool {
+	return plan.UpToDate && plan.Release.State == releaseapi.Good && !c.DryRun && !c.Docker.NoWait &&
+		slices.ContainsFunc(plan.Release.Waiting, c.Docker.awaits)
+}
+
+// planWhenRecovered repeats the plan while the release is unchanged and not ready, for at most recoveryTime. It returns the last plan.
+func (c *Command) planWhenRecovered(ctx context.Context, out io.Writer, d *deployment, request releaseapi.Request) (*releaseapi.Result, error) {
+	plan, err := d.releases.Plan(ctx, d.release, request)
+	if err != nil || !c.isUnready(plan) {
+		return plan, err
+	}
+	limit := min(c.Timeout, recoveryTime)
+	fmt.Fprintf(out, "Waiting up to %s for revision %d to be ready again.\n", limit, plan.Release.Revision)
+	for deadline := time.Now().Add(limit); err == nil && c.isUnready(plan) && time.Now().Before(deadline); {
+		if err = sleep.For(ctx, time.Second); err == nil {
+			plan, err = d.releases.Plan(ctx, d.release, request)
+		}
+	}
+	return plan, err
+}
