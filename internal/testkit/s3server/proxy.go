@@ -96,8 +96,8 @@ func (r *response) Write(p []byte) (int, error) {
 	if r.fault != None {
 		p = p[:min(len(p), r.left)]
 	}
+	r.proxy.Received.Add(int64(len(p))) // first, because the client may read the count as soon as it has the last byte
 	n, err := r.ResponseWriter.Write(p)
-	r.proxy.Received.Add(int64(n))
 	if r.left -= n; r.fault != None && r.left == 0 {
 		_ = http.NewResponseController(r.ResponseWriter).Flush() // the connection ends anyway
 		r.fail()
