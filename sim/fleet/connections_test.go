@@ -2,6 +2,8 @@ package fleet
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 	"testing"
@@ -96,4 +98,28 @@ func TestConnectionsCloseOnlyWithTheirPod(t *testing.T) {
 		cutOff(f, withoutGuests(all))
 	}}}
 	play(t, plan)
+}
+
+// connectToPodsOf connects another machine to each pod of a host. The check passes if a pod is gone, and exactly the remaining pods are connected.
+func (t *trial) connectToPodsOf(host *Machine) (check func(context.Context) error) {
+	client := t.a
+	servers := t.runningPods(host)
+	for _, pod := range servers {
+		client.rules.Connect(netip.AddrPort{}, netip.MustParseAddrPort(pod.Status.PodIP+":80"))
+	}
+	return func(context.Context) error {
+		remaining := t.runningPods(host)
+		err := errors.New("no pod has left " + host.Name)
+		for _, pod := range servers {
+			exists := slices.ContainsFunc(remaining, func(p corev1.Pod) bool { return p.UID == pod.UID })
+			open, _ := client.rules.Connections(func(a netip.Addr) bool { return a.String() == pod.Status.PodIP }) // never fails
+			if connected := len(open) > 0; connected != exists {
+				return fmt.Errorf("%s exists: %t, and %s is connected: %t", pod.Name, exists, client.Name, connected)
+			}
+			if !exists {
+				err = nil
+			}
+		}
+		return err
+	}
 }

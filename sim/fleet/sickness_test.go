@@ -48,7 +48,7 @@ func TestOneSickHost(t *testing.T) {
 	}
 	for _, ill := range illnesses {
 		run(ill.fault.Name+"/leader", ill.cause == health.TunnelDown, func(t *trial) { t.fallsIll(ill, Leader) })
-		run(ill.fault.Name+"/follower", false, func(t *trial) { t.fallsIll(ill, Follower) })
+		run(ill.fault.Name+"/follower", ill.cause == health.PacketLoss, func(t *trial) { t.fallsIll(ill, Follower) })
 		run(ill.fault.Name+"/guest", false, func(t *trial) { t.fallsIll(ill, Guests) })
 		if ill.cause != health.PacketLoss { // which makes leases expire too; TestOnlyOutliersAreActedOn has the rule
 			run(ill.fault.Name+"/all", false, func(t *trial) { t.harmless(ill.fault, t.Machines()) })
@@ -89,6 +89,7 @@ func (t *trial) fallsIll(ill illness, target Target) {
 	stay := slices.DeleteFunc(sick.instances(), func(i instance) bool {
 		return !slices.ContainsFunc([]string{kindPinned, kindJob, kindBare}, func(kind string) bool { return strings.Contains(i.pod, "/"+kind) })
 	})
+	connectionsFollowPods := t.connectToPodsOf(sick)
 	func() {
 		begun := time.Now()
 		ill.fault.begin(t.Fleet, victims)
@@ -101,6 +102,9 @@ func (t *trial) fallsIll(ill illness, target Target) {
 		t.deploy("late")
 		polling.Until(t.T, time.Second, time.Minute, "all replicas are ready", func(ctx context.Context) error { return t.serves(ctx, sick) })
 		t.staysCalm(sick, ill)
+		if ill.cause == health.PacketLoss { // the segments that close a moved pod's connections may be lost
+			polling.Until(t.T, time.Second, time.Minute, "the connections to the moved pods are reset", connectionsFollowPods)
+		}
 		for _, pod := range t.runningPods(sick) {
 			if ill.state == health.Fenced && podReady(&pod) {
 				t.Errorf("%s is ready on a fenced node", pod.Name)

@@ -1,5 +1,5 @@
-// Package lostpods resets the TCP connections of pods that were deleted from an unreachable or failed node. Nothing else would close them:
-// a busy client retransmits for 15 minutes, and an idle one waits for ever.
+// Package lostpods resets the TCP connections of pods that were deleted from a node that is unreachable, has failed or loses packets.
+// Nothing else would close them: a busy client retransmits for 15 minutes, and an idle one waits for ever.
 //
 // While a node is unreachable, each other node lists its own connections with that node's pod CIDR, and then asks a quorum which of those
 // addresses belong to no pod. In that order, a connection to a later pod with the same address cannot be hit. A pod that is unready, terminating

@@ -30,7 +30,7 @@ type Roster interface {
 	Subscribe(ctx context.Context) <-chan membership.Event
 }
 
-// Resetter is the loop of one node. It does nothing while all nodes are reachable and none has failed.
+// Resetter is the loop of one node. It does nothing while all nodes are reachable and healthy.
 type Resetter struct {
 	Nodes  *feed.Shared
 	Roster Roster
@@ -102,12 +102,13 @@ func (r *Resetter) observeMember(member membership.Member) {
 	}
 }
 
-// observe treats a failed node like a lost one: it stops its pods itself, but their last packets may not arrive.
+// observe treats a node that has failed or loses packets like a lost one. Such a node stops its pods itself, but their last segments may not
+// arrive, and nothing retransmits them once the sandbox is gone.
 func (r *Resetter) observe(node *corev1.Node, gone bool) {
 	if gone || !guest.Is(node) {
 		r.lostGuests.Delete(node.Name)
 	}
-	lost := (&placement.Node{Object: node}).Lost() || r.lostGuests.Has(node.Name) || nodehealth.Of(node).HasFailed()
+	lost := (&placement.Node{Object: node}).Lost() || r.lostGuests.Has(node.Name) || nodehealth.Of(node).ShedsEndpoints()
 	if node.Name == r.Node {
 		return
 	}

@@ -7,6 +7,7 @@ package projection
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -118,7 +119,7 @@ func pick(from map[string]string, keys ...string) (picked map[string]string) {
 	return picked
 }
 
-// trimNode keeps the route to a node, its boot ID, and whether the node is lost or has failed.
+// trimNode keeps the route to a node, its boot ID, and whether the node is lost, has failed or loses packets.
 func trimNode(node *corev1.Node) *corev1.Node {
 	trimmed := &corev1.Node{ObjectMeta: identity(node), Spec: corev1.NodeSpec{PodCIDR: node.Spec.PodCIDR}}
 	trimmed.Labels = pick(node.Labels, corev1.LabelNodeExcludeBalancers, guest.Label)
@@ -126,10 +127,13 @@ func trimNode(node *corev1.Node) *corev1.Node {
 		records.WireGuardPortAnnotation, records.MTUAnnotation)
 	trimmed.Status.Addresses = node.Status.Addresses
 	trimmed.Status.NodeInfo.BootID = node.Status.NodeInfo.BootID
-	if (&placement.Node{Object: node}).Lost() {
+	switch verdict := nodehealth.Of(node); {
+	case (&placement.Node{Object: node}).Lost():
 		trimmed.Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}}
-	} else if nodehealth.Of(node).HasFailed() {
+	case verdict.HasFailed():
 		trimmed.Spec.Taints = []corev1.Taint{{Key: nodehealth.Taint, Value: string(nodehealth.Failed)}}
+	case verdict.ShedsEndpoints():
+		verdict.Apply(trimmed, time.Time{})
 	}
 	return trimmed
 }

@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"reflect"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/rules/nodehealth"
 	"shoal/mesh/policy"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
@@ -44,12 +46,19 @@ func walk[T feed.Object](t *testing.T, p Projection, o T, steps ...step[T]) {
 
 func TestProjectionOfNodes(t *testing.T) {
 	type s = step[*corev1.Node]
+	degrade := func(cause nodehealth.Cause) func(*corev1.Node) {
+		return func(n *corev1.Node) {
+			nodehealth.Verdict{State: nodehealth.Degraded, Cause: cause}.Apply(n, time.Unix(1e9, 0))
+		}
+	}
 	walk(t, Node, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "one", Labels: map[string]string{}, Annotations: map[string]string{}}},
 		s{"an image", func(n *corev1.Node) { n.Status.Images = []corev1.ContainerImage{{SizeBytes: 1}} }, false},
 		s{"a label", func(n *corev1.Node) { n.Labels["rack"] = "3" }, false},
 		s{"ready", func(n *corev1.Node) {
 			n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: "True"}}
 		}, false},
+		s{"a slow disk", degrade(nodehealth.DiskSlow), false},
+		s{"packet loss", degrade(nodehealth.PacketLoss), true},
 		s{"lost", func(n *corev1.Node) { n.Status.Conditions[0].Status = corev1.ConditionUnknown }, true},
 		s{"a reboot", func(n *corev1.Node) { n.Status.NodeInfo.BootID = "b" }, true},
 		s{"a key", func(n *corev1.Node) { n.Annotations[records.WireGuardKeyAnnotation] = "k" }, true},

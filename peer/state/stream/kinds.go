@@ -105,7 +105,9 @@ func projected(p projection.Projection) func([]byte) (visible, error) {
 			v.owner = o.Name
 			if guestrules.Is(o) { // the roster says which guests are lost
 				o.Spec.Taints = slices.DeleteFunc(o.Spec.Taints, func(t corev1.Taint) bool { return t.Key != nodehealth.Taint })
-				o.Status.Conditions = nil
+				o.Status.Conditions = slices.DeleteFunc(o.Status.Conditions, func(c corev1.NodeCondition) bool {
+					return c.Type != nodehealth.Condition
+				})
 			}
 		case *corev1.Pod:
 			v.owner, v.uses = o.Spec.NodeName, mounted(o)
