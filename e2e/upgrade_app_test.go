@@ -23,9 +23,8 @@ import (
 // hosts with a name of one letter, as a guest serves no published port.
 type upgradedApp struct {
 	*turnover
-	// version is the one that must run, and kept are the files of other versions that stay in its volumes.
+	// version is the one that must run.
 	version string
-	kept    []string
 	// receipts are the lines that the volume on the guest must have.
 	receipts string
 	// released is the backup that the last release has made, and latest is the last one of this version.
@@ -80,14 +79,12 @@ func (a *upgradedApp) up(t *testing.T, version, flags string, wanted ...string) 
 		cp -r site branch`, version))
 	a.succeeds(t, "up --yes "+flags, wanted...)
 	a.version = version
-	a.kept = nil
 }
 
 // hasFiles checks the version and the data of the services, apart from the databases.
 func (a *upgradedApp) hasFiles(t *testing.T) {
 	t.Helper()
-	files := slices.Sorted(slices.Values(append([]string{"page", "only-" + a.version}, a.kept...)))
-	want := fmt.Sprintf("%s token-%[1]s page-%[1]s %s", a.version, strings.Join(files, " "))
+	want := fmt.Sprintf("%s token-%[1]s page-%[1]s only-%[1]s page", a.version)
 	for _, service := range []string{"replicated", "till"} {
 		if got := a.in(t, service, "cd /site; echo $VERSION $(cat /run/secrets/token page) *"); got != want {
 			t.Errorf("%s has %q, want %q", service, got, want)
@@ -204,11 +201,10 @@ func (a *upgradedApp) upEdited(t *testing.T) {
 }
 
 func (a *upgradedApp) undo(t *testing.T) {
-	a.succeeds(t, "undo --yes -n shop release/shop --to-revision 1", "no file of ./site is deleted from the volume")
+	a.succeeds(t, "undo --yes -n shop release/shop --to-revision 1", "deletes from the volume: ./site/only-three")
 	a.version = "one"
-	a.kept = []string{"only-three"}
 	a.works(t)
-	a.succeeds(t, "undo --dry-run -n shop release/shop", "the files of ./site that only the present revision has stay in the volume")
+	a.succeeds(t, "undo --dry-run -n shop release/shop", "deletes from the volume: ./site/only-one")
 }
 
 func (a *upgradedApp) replace(t *testing.T) {
@@ -219,7 +215,7 @@ func (a *upgradedApp) replace(t *testing.T) {
 }
 
 func (a *upgradedApp) upAfterUndo(t *testing.T) {
-	a.up(t, "four", "--no-build", "./site/only-one", "./site/only-three", "Revision 5 of release shop is ready.")
+	a.up(t, "four", "--no-build", "deletes from the volume: ./site/only-one", "Revision 5 of release shop is ready.")
 	a.works(t)
 	a.latest = a.backUp(t)
 }
