@@ -158,6 +158,7 @@ func enableBackups(t *testing.T, c *cluster) volumeBackups {
 	b := volumeBackups{c, filepath.Join(c.Dir, "backups"), filepath.Join(c.Dir, "key")}
 	must(t, os.Mkdir(b.dir, 0o700))
 	b.says(t, "set", "backup-key", strings.TrimSpace(b.says(t, "backups", "key", b.key)))
+	b.says(t, "set", "backup-schedule", "720h") // the default would add a backup to a test that runs at 03:00 UTC
 	b.says(t, "set", "backup-to", b.dir)
 	b.says(t, "backups", "make") // or the first scheduled one would come at any time
 	return b

@@ -271,6 +271,7 @@ func (r replicating) backups(t *testing.T) {
 		})
 		return size
 	}
+	r.says(t, "set", "backup-schedule", "720h") // the default would add a backup to a test that runs at 03:00 UTC
 	r.says(t, "set", "backup-to", place)
 	r.says(t, "backups", "make")
 	whole := await("whole")
