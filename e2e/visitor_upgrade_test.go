@@ -12,7 +12,6 @@ import (
 // The last release deploys the site and runs `peer upgrade`. Afterwards the site must survive the loss of its database's host, as a site that
 // this version has deployed does.
 func TestVisitorPassesThroughAnUpgrade(t *testing.T) {
-	t.Parallel()
 	l := labtest.Open(t, lab.Config{Peers: 3, Binary: peerOf(t, lastRelease)})
 	app := labvisitor.App{Lab: l, Layer: must1(cached("tools/visitor.sh"))(t), Data: l.Peers[0], Workers: l.Peers[1]}
 	must(t, app.Deploy(t.Context()))

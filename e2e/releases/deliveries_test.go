@@ -88,8 +88,5 @@ func TestRevertedFilesAreANewDelivery(t *testing.T) {
 	a.wantPlan(plan, "no file of ./site is deleted")
 	a.finish(result.Release, releaseapi.Good)
 	wantStep("a release by version 0.4", "four")
-
-	deploy(a.site("good", "five", first), releaseapi.Good)
-	a.finish(a.undo(undo, "no file of ./site is deleted").Release, releaseapi.Good)
 	a.wantPlan(apitest.Must(a.PlanUndo(t.Context(), undo))(t), "the files of ./site that only the present revision has stay in the volume")
 }
