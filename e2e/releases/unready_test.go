@@ -55,4 +55,11 @@ func TestUnchangedReleaseGetsTimeToRecover(t *testing.T) {
 		t.Errorf("the command returned %v:\n%s", err, &out.written)
 	}
 	apitest.WantTexts(t, out.written.String(), "No changes", "Revision 1 of release")
+
+	setAvailable(0)
+	out = &onText{text: "Waiting up to 30s", do: func() {
+		a.patch("deployments/web", `{"spec":{"template":{"spec":{"containers":[{"name":"web","image":"slow"}]}}}}`)
+	}}
+	a.wantError(deploying(project).Run(t.Context(), &connect.Source{}, stdio.Streams{Out: out, Err: out}), "revision 1 is not ready any more")
+	a.want("deployments/web", imagePath, "slow")
 }

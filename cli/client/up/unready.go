@@ -21,7 +21,8 @@ func (c *Command) isUnready(plan *releaseapi.Result) bool {
 		slices.ContainsFunc(plan.Release.Waiting, c.Docker.awaits)
 }
 
-// planWhenRecovered repeats the plan while the release is unchanged and not ready, for at most recoveryTime. It returns the last plan.
+// planWhenRecovered repeats the plan while the release is unchanged and not ready, for at most recoveryTime. It returns the last plan
+// without changes, because a change that appears meanwhile is somebody else's repair, which this command must not overwrite.
 func (c *Command) planWhenRecovered(ctx context.Context, out io.Writer, d *deployment, request releaseapi.Request) (*releaseapi.Result, error) {
 	plan, err := d.releases.Plan(ctx, d.release, request)
 	if err != nil || !c.isUnready(plan) {
@@ -29,10 +30,15 @@ func (c *Command) planWhenRecovered(ctx context.Context, out io.Writer, d *deplo
 	}
 	limit := min(c.Timeout, recoveryTime)
 	fmt.Fprintf(out, "Waiting up to %s for revision %d to be ready again.\n", limit, plan.Release.Revision)
-	for deadline := time.Now().Add(limit); err == nil && c.isUnready(plan) && time.Now().Before(deadline); {
-		if err = sleep.For(ctx, time.Second); err == nil {
-			plan, err = d.releases.Plan(ctx, d.release, request)
+	for deadline := time.Now().Add(limit); c.isUnready(plan) && time.Now().Before(deadline); {
+		if err := sleep.For(ctx, time.Second); err != nil {
+			return nil, err
 		}
+		next, err := d.releases.Plan(ctx, d.release, request)
+		if err != nil || !next.UpToDate {
+			return plan, err
+		}
+		plan = next
 	}
-	return plan, err
+	return plan, nil
 }
