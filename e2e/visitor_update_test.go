@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/labtest"
@@ -39,14 +41,29 @@ services:
     x-shoal: {schedule: "* * * * *"}
 `
 
+// slowStarts has no health checks. php's new pod starts beside the old one, and late's second replica starts on another node than the first.
+const slowStarts = `
+services:
+  php:
+    entrypoint: [sh, -c, 'busybox sleep 2; exec "$$@"', sh]
+  late:
+    image: shoal.local/visitor:lab
+    pull_policy: never
+    command: [sh, -c, "busybox sleep 4; exec redis-server"]
+    working_dir: /tmp
+    deploy: {replicas: "${VERSION:-1}"}
+`
+
 func TestVisitorIsUpdatedUnderLoad(t *testing.T) {
 	t.Parallel()
 	l := labtest.Open(t, lab.Config{Peers: 3, Binary: tools.peer})
 	endless := filepath.Join(l.Dir, "endless.yaml")
 	must(t, os.WriteFile(endless, []byte(endlessRun), 0o600))
+	slow := filepath.Join(l.Dir, "slow.yaml")
+	must(t, os.WriteFile(slow, []byte(slowStarts), 0o600))
 	layer := must1(cached("tools/visitor.sh"))(t)
 	app := labvisitor.App{Lab: l, Layer: layer, Data: l.Peers[0], Workers: l.Peers[1], Env: "DUMP_SCHEDULE=* * * * *\n"}
-	app.Overrides = []string{filepath.Join(app.Dir(), "compose.uploads.yaml"), endless}
+	app.Overrides = []string{filepath.Join(app.Dir(), "compose.uploads.yaml"), endless, slow}
 	must(t, app.Deploy(t.Context()))
 	command := func(ctx context.Context, line string, texts ...string) (string, error) {
 		peer := exec.CommandContext(ctx, tools.peer, strings.Fields(strings.Replace(line, "compose", "compose -p "+labvisitor.Namespace, 1))...)
@@ -80,12 +97,14 @@ func TestVisitorIsUpdatedUnderLoad(t *testing.T) {
 	}
 	willSay("compose ps endless", " Up ")
 	run := runningPod(t, app, "endless")
+	first := runningPod(t, app, "late")
 
 	// The run in progress neither blocks the deployment, nor is it interrupted.
 	updateUnderLoad(t, app)
 	if now := runningPod(t, app, "endless"); now.UID != run.UID {
 		t.Errorf("the update replaced the run %s by %s", run.Name, now.Name)
 	}
+	secondReplicaAwaitedItsPort(t, app, first)
 	says("compose run --rm dump", "version 2 dumped")
 	willSay("compose logs dump", "version 2 dumped")
 	willSay("compose ps dump", "Scheduled (last run succeeded", "next run at")
@@ -122,6 +141,21 @@ func runningPod(t *testing.T, app labvisitor.App, service string) corev1.Pod {
 	}
 	t.Fatalf("no pod of %s runs", service)
 	return corev1.Pod{}
+}
+
+func secondReplicaAwaitedItsPort(t *testing.T, app labvisitor.App, first corev1.Pod) {
+	t.Helper()
+	pods := must1(app.Pods(t.Context()))(t)
+	i := slices.IndexFunc(pods, func(pod corev1.Pod) bool { return pod.GenerateName == first.GenerateName && pod.UID != first.UID })
+	if i < 0 {
+		t.Fatal("late has no second replica")
+	}
+	second := pods[i].Status
+	waited := podutil.GetPodReadyCondition(second).LastTransitionTime.Sub(second.ContainerStatuses[0].State.Running.StartedAt.Time)
+	t.Logf("late runs on %s and %s, where it was ready after %s", first.Spec.NodeName, pods[i].Spec.NodeName, waited)
+	if waited < 3*time.Second { // the API's times are whole seconds
+		t.Error("the second replica of late was ready before it listened")
+	}
 }
 
 // updateUnderLoad replaces the pods of web and php while clients store uploads and fetch them.

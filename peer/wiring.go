@@ -8,6 +8,7 @@ import (
 	"net/netip"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/consensus"
 	"shoal/internal/rules/nodehealth"
@@ -38,6 +39,9 @@ import (
 func (s *server) fullNodeConfig() node.Config {
 	config := s.nodeConfig()
 	config.Members, config.Calls, config.Link, config.Directory = s.members, s.nodecalls, s.link, s.directory
+	config.ServiceListens = func(ctx context.Context, name string, service types.NamespacedName) (bool, error) {
+		return s.nodes.ServiceListens(ctx, name, service) // s.nodes needs the node, so it is not set yet
+	}
 	if s.volumeAgent != nil {
 		config.VolumeAgent = s.volumeAgent
 		config.Helpers = map[nodehealth.Cause]probes.Helper{nodehealth.VolumesUnresponsive: s.volumeAgent, nodehealth.GatewayUnresponsive: &s.edge}

@@ -42,17 +42,17 @@ func (s Service) On(nodes map[string]bool) bool {
 	return false
 }
 
-// ReadyOutside reports whether the Service has a ready endpoint on another node than this one.
-func (s Service) ReadyOutside(node string) bool {
+// ReadyOutside returns the node of each ready endpoint that is not on this node.
+func (s Service) ReadyOutside(node string) (others []string) {
 	for _, slice := range s.Slices {
 		for i := range slice.Endpoints {
 			e := &slice.Endpoints[i]
 			if e.NodeName != nil && *e.NodeName != node && (e.Conditions.Ready == nil || *e.Conditions.Ready) {
-				return true
+				others = append(others, *e.NodeName)
 			}
 		}
 	}
-	return false
+	return others
 }
 
 // Index is the current set of Services and EndpointSlices. It is not safe for concurrent use.

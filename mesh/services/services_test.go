@@ -105,17 +105,17 @@ func TestReadyOutside(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		endpoint discoveryv1.Endpoint
-		want     bool
+		want     []string
 	}{
-		"ready on another node": {on("b", new(true)), true},
-		"without a condition":   {on("b", nil), true},
-		"not ready":             {on("b", new(false)), false},
-		"on this node":          {on("a", new(true)), false},
-		"without a node":        {discoveryv1.Endpoint{}, false},
+		"ready on another node": {on("b", new(true)), []string{"b"}},
+		"without a condition":   {on("b", nil), []string{"b"}},
+		"not ready":             {on("b", new(false)), nil},
+		"on this node":          {on("a", new(true)), nil},
+		"without a node":        {discoveryv1.Endpoint{}, nil},
 	} {
 		service := Service{Slices: []*discoveryv1.EndpointSlice{{Endpoints: []discoveryv1.Endpoint{c.endpoint}}}}
-		if got := service.ReadyOutside("a"); got != c.want {
-			t.Errorf("%s: got %t", name, got)
+		if got := service.ReadyOutside("a"); !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %q", name, got)
 		}
 	}
 }

@@ -87,6 +87,8 @@ type Config struct {
 	Members Members
 	Calls   *noderpc.Client
 	Link    *transport.Link
+	// ServiceListens calls the method of that name on another node; nil on a guest.
+	ServiceListens func(ctx context.Context, node string, service types.NamespacedName) (bool, error)
 	// Neighbors are the nodes to which the pod network check of the node with this pod CIDR sends packets.
 	Neighbors func(own netip.Prefix) []netcheck.Node
 	// EchoTargets are the same for the health probe of the tunnel.

@@ -218,14 +218,12 @@ func (g *base) newAgent(s *podResources) (*pods.Agent, error) {
 		Ledger: s.ledger, Node: func(ctx context.Context) (*corev1.Node, error) { return g.client.node(ctx, c.Self.Name) },
 		Allocatable: g.host.Allocatable, Frozen: frozen, LeaseDriver: leaseDriver, Exempt: g.engine.Exempt, Freezer: freezer, Alone: s.only.get,
 		DNS: pods.DNS{Domain: c.Self.Cluster().Domain(), NodeIPs: c.addresses()}, Dial: c.Platform.DialPod, Logger: c.Log,
-		ServedElsewhere: func(key types.NamespacedName) bool {
-			service, _ := g.network.Proxy.Service(key) // an unknown Service has no endpoints
-			return service.ReadyOutside(c.Self.Name)
-		},
+		ServedElsewhere: func(key types.NamespacedName) bool { return len(g.otherNodesOf(key)) > 0 },
 	}
 	if !c.Platform.Simulated() {
 		config.Ulimits = ulimitRanges
 		config.Listeners = listenersOf
+		config.ListensElsewhere = g.listensElsewhere
 	}
 	return pods.New(config)
 }

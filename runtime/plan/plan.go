@@ -322,6 +322,9 @@ func (p *planner) probe(c *corev1.Container, cur *engine.ContainerState) {
 	if c.ReadinessProbe != nil {
 		add(ReadinessProbe)
 	}
+	if p.state.awaitsPort(cur) {
+		add(PortProbe)
+	}
 }
 
 // removeOld removes the containers that a later attempt has replaced. Their termination state is already in the status.

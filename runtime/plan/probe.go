@@ -10,6 +10,8 @@ const (
 	StartupProbe   ProbeKind = "Startup"
 	LivenessProbe  ProbeKind = "Liveness"
 	ReadinessProbe ProbeKind = "Readiness"
+	// PortProbe is in no spec. It runs while the container is PodState.AwaitsPort.
+	PortProbe ProbeKind = "Port"
 )
 
 // LoopbackOnly is in the event of a failed probe if the probed port is open only on a loopback address.
@@ -47,8 +49,10 @@ func ProbeOf(c *corev1.Container, kind ProbeKind) *corev1.Probe {
 		return c.StartupProbe
 	case LivenessProbe:
 		return c.LivenessProbe
+	case ReadinessProbe:
+		return c.ReadinessProbe
 	}
-	return c.ReadinessProbe
+	return nil
 }
 
 // Of returns the result of one kind of probe.

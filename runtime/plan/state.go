@@ -45,6 +45,8 @@ type PodState struct {
 	Images map[string]ImageFact
 	// Probes has the probe results by container ID.
 	Probes map[string]ProbeResults
+	// AwaitsPort is the ID of a container that is unready because it does not listen yet.
+	AwaitsPort string
 	// Hooked has the IDs of the containers whose postStart hook has finished, or that have none.
 	Hooked map[string]bool
 	// InFlight has the actions that have started and not finished.
@@ -210,9 +212,19 @@ func (s *PodState) Active() bool {
 	return slices.ContainsFunc(s.Containers, func(c engine.ContainerState) bool { return c.Status == engine.StatusRunning })
 }
 
-// ready reports whether a started container is not frozen and passes its readiness probe.
+// ready reports whether a started container is not frozen and passes its readiness probe. Without one, it must not await its port.
 func (s *PodState) ready(c *corev1.Container, cur *engine.ContainerState) bool {
-	return s.frozenBy() == "" && s.started(c, cur) && (c.ReadinessProbe == nil || s.Probes[cur.ID].Readiness == ProbeSuccess)
+	if s.frozenBy() != "" || !s.started(c, cur) {
+		return false
+	}
+	if c.ReadinessProbe == nil {
+		return !s.awaitsPort(cur)
+	}
+	return s.Probes[cur.ID].Readiness == ProbeSuccess
+}
+
+func (s *PodState) awaitsPort(cur *engine.ContainerState) bool {
+	return s.AwaitsPort != "" && s.AwaitsPort == cur.ID
 }
 
 func (s *PodState) hooked(c *corev1.Container, cur *engine.ContainerState) bool {

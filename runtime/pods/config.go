@@ -71,6 +71,8 @@ type Config struct {
 	Frozen func(types.UID) bool
 	// ServedElsewhere reports whether a Service has a ready endpoint on another node; optional.
 	ServedElsewhere func(service types.NamespacedName) bool
+	// ListensElsewhere asks other nodes whether a replica of a Compose service listens on a TCP port there; optional.
+	ListensElsewhere func(ctx context.Context, service types.NamespacedName) bool
 	// LeaseDriver is the CSI driver whose volumes freeze their pods on this node when a lease expires; "" if there is none.
 	LeaseDriver string
 	// Exempt tells the watchdog whether a singleton pod keeps running without the node's lease; optional.
@@ -86,7 +88,7 @@ type Config struct {
 	StartConcurrency int
 	// Ulimits reads the resource limits that containers can get, by name; nil for an Engine without processes.
 	Ulimits func() (map[string]plan.UlimitRange, error)
-	// Listeners reads the listening TCP sockets in the network namespace of a process, to explain a failed probe; optional.
+	// Listeners reads the listening TCP sockets in the network namespace of a process; optional.
 	Listeners func(pid int) ([]netip.AddrPort, error)
 	// Dial reaches pods for probes and HTTP hooks; default a net.Dialer. Tests and simulation inject theirs.
 	Dial   DialFunc
@@ -111,6 +113,9 @@ func (cfg Config) complete() (Config, error) {
 	}
 	if cfg.ServedElsewhere == nil {
 		cfg.ServedElsewhere = func(types.NamespacedName) bool { return false }
+	}
+	if cfg.ListensElsewhere == nil {
+		cfg.ListensElsewhere = func(context.Context, types.NamespacedName) bool { return false }
 	}
 	if cfg.Frozen == nil {
 		cfg.Frozen = func(types.UID) bool { return false }

@@ -56,6 +56,7 @@ func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, action pla
 			s.Record.Applied = s.Record.Applied.With(c.Name, action.Allocation)
 		}
 	}
+	w.expectPort(pod, c, state.ID)
 	state, err = a.cfg.Engine.Start(ctx, state.ID)
 	if err != nil {
 		failed := w.startFailed(ctx, pod, c.Name, plan.ReasonRunError, err)

@@ -84,7 +84,7 @@ func (w *worker) noteSuccessor() {
 		return other.active() && next.DeletionTimestamp == nil && next.Namespace == pod.Namespace &&
 			next.Labels[composepod.ServiceLabel] == service && controllerOf(next) != controllerOf(pod)
 	})
-	found = found || w.host.cfg.ServedElsewhere(types.NamespacedName{Namespace: pod.Namespace, Name: service})
+	found = found || w.host.cfg.ServedElsewhere(composeServiceOf(pod))
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.state.Superseded = w.state.Superseded || found

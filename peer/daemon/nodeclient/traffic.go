@@ -5,15 +5,18 @@ import (
 	"net/http"
 	"net/netip"
 
+	"k8s.io/apimachinery/pkg/types"
+
 	"shoal/mesh/gateway/traffic"
 	"shoal/peer/transport/noderpc"
 )
 
-// The paths at which a node serves its gateway's observations, and a pod's listening sockets.
+// The paths at which a node serves its gateway's observations, and the listening sockets of a pod or a Compose service.
 const (
 	failuresPath  = "/gateway/failures"
 	requestsPath  = "/gateway/requests"
 	listenersPath = "/listeners"
+	servicePath   = "/service-listens"
 )
 
 // Gateway is this host's gateway.
@@ -37,12 +40,18 @@ func (n *Nodes) Listeners(ctx context.Context, name, podUID string) ([]netip.Add
 	return call(ctx, n, name, listenersPath, podUID, n.Own.Listeners)
 }
 
+// ServiceListens asks a node whether one of its pods of a Compose service listens on a TCP port.
+func (n *Nodes) ServiceListens(ctx context.Context, name string, service types.NamespacedName) (bool, error) {
+	return call(ctx, n, name, servicePath, service, n.Own.ServiceListens)
+}
+
 func (n *Nodes) ownFailures(ctx context.Context, _ struct{}) ([]traffic.Failure, error) {
 	return n.Gateway.Failures(ctx)
 }
 
 func (n *Nodes) handleTraffic(mux *http.ServeMux) {
 	handle(mux, listenersPath, n.Own.Listeners)
+	handle(mux, servicePath, n.Own.ServiceListens)
 	if n.Gateway != nil {
 		handle(mux, failuresPath, n.ownFailures)
 		handle(mux, requestsPath, n.Gateway.Requests)
