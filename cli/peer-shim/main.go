@@ -8,8 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"strconv"
+	"syscall"
 
 	"shoal/cli/peer-shim/logger"
 	"shoal/cli/peer-shim/server"
@@ -21,6 +23,8 @@ import (
 func main() {
 	// The shim executes itself as /proc/self/exe, and ps would show "exe".
 	_ = os.WriteFile("/proc/self/comm", []byte(filepath.Base(os.Args[0])), 0)
+	// Under nohup, SIGHUP is ignored, and containers would inherit that. A handled signal has its default action again in a child.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	if err := run(os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, "peer-shim:", err)
 		os.Exit(1)

@@ -147,6 +147,8 @@ var scheduler = map[string]any{"startup_delay": "5s", "schedule_delay": "1s", "d
 
 func serve(ctx context.Context, config *config.Config) error {
 	signal.Ignore(unix.SIGPIPE) // the peer that reads our log may be gone
+	// Under nohup, the shims of other runtimes would pass the ignored SIGHUP on to their containers. A handled signal is not inherited.
+	signal.Notify(make(chan os.Signal, 1), unix.SIGHUP)
 
 	if err := server.CreateTopLevelDirectories(config); err != nil {
 		return err
