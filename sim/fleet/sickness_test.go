@@ -168,6 +168,9 @@ func (t *trial) avoids(ctx context.Context, sick *Machine, ill illness) error {
 		slices.ContainsFunc(status.Conditions, func(c alerts.Condition) bool { return c.About.Kind == "Node" && c.About.Name != sick.Name }) {
 		return fmt.Errorf("status says %+v", status.Conditions)
 	}
+	if want[sick.Name].HasFailed() && !strings.Contains(fmt.Sprint(status.Problems), sick.Name) {
+		return fmt.Errorf("the error lines of the status, which decide its exit code, are %q", status.Problems)
+	}
 	return nil
 }
 

@@ -42,8 +42,9 @@ var (
 	Exited     = problem("has exited with an error", "%s has exited with an error: %s (full log on its host: journalctl -u peer -n 50)")
 	DiskFailed = problem("is down because its disk has failed",
 		"%s is down because its disk has failed: %s (see dmesg on its host; repair or replace the disk, then start the peer)")
-	Rebooting = problem("is rebooting", "%s is rebooting, and keeps its replicas until %s")
-	Evictions = problem("evictions from them wait", "%s")
+	NodeFailed = problem("is up, but has failed", "%s is up, but has failed: %s (for the fix: peer why node/%[1]s)")
+	Rebooting  = problem("is rebooting", "%s is rebooting, and keeps its replicas until %s")
+	Evictions  = problem("evictions from them wait", "%s")
 )
 
 // WhyDown describes a report that explains why a peer is down.

@@ -6,8 +6,13 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/rules/nodehealth"
 	"shoal/peer/health/problems"
 	"shoal/peer/ops/adminapi"
+	"shoal/placement"
+	"shoal/placement/repair"
 )
 
 // shardProblems are the problems of the shards. Shards with the same problem share a line.
@@ -115,6 +120,32 @@ func peerProblems(status *adminapi.Status) []string {
 		return append(found, problems.PeersLost.Say(subject, so, "it", lost[0]))
 	}
 	return append(found, problems.PeersLost.Say(subject, so, "them", "NAME"))
+}
+
+// failedNodeProblems names the other nodes that have failed while their peers respond. This node's symptom and a lost peer have their own lines.
+func failedNodeProblems(status *adminapi.Status, nodes []*corev1.Node) (found []string) {
+	alive := map[string]bool{}
+	for _, peer := range slices.Concat(status.Peers, status.Guests) {
+		alive[peer.Name] = peer.State == "alive"
+	}
+	for _, node := range nodes {
+		if verdict := nodehealth.Of(node); verdict.HasFailed() && verdict.Cause != "" && alive[node.Name] && node.Name != status.Name {
+			found = append(found, problems.NodeFailed.Say(node.Name, verdict.Cause.Symptom()))
+		}
+	}
+	return found
+}
+
+// brakeProblems says where pods of lost nodes are not replaced, because too many were lost at once.
+func brakeProblems(nodes []*corev1.Node) (found []string) {
+	view := placement.NewView()
+	for _, node := range nodes {
+		view.Upsert(node)
+	}
+	for _, brake := range repair.Brakes(view, repair.Defaults()) {
+		found = append(found, problems.Evictions.Say(brake.Reason))
+	}
+	return found
 }
 
 // oneVote is for clusters of two peers, which look healthy but tolerate no failure.

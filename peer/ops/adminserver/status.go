@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"shoal/consensus"
 	"shoal/internal/rules/expiry"
 	"shoal/mesh/membership"
@@ -18,8 +20,6 @@ import (
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
 	"shoal/peer/state/setting"
-	"shoal/placement"
-	"shoal/placement/repair"
 )
 
 const (
@@ -43,7 +43,8 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 	}
 	var ready bool
 	var silent map[string]bool
-	var backups, backupNotes, serving, brakes, api, isolation []string
+	var backups, backupNotes, serving, api, isolation []string
+	var nodes []*corev1.Node
 	var all sync.WaitGroup
 	for _, ask := range []func(context.Context){
 		func(ctx context.Context) { s.describePeers(ctx, out) },
@@ -65,7 +66,7 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 			peers, _ := s.Records.AllPeers(ctx, consensus.Local) // an unreadable meta shard is a problem of its own
 			isolation = trust.Problems(s.Self.Cluster(), peers)
 		},
-		func(ctx context.Context) { brakes = s.brakes(ctx) },
+		func(ctx context.Context) { nodes = s.localNodes(ctx) },
 		func(ctx context.Context) { out.Conditions, silent = s.conditions(ctx) },
 	} {
 		all.Go(func() {
@@ -77,7 +78,7 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 	all.Wait()
 	out.Ready = ready && !slices.ContainsFunc(out.Shards, func(shard adminapi.ShardStatus) bool { return shard.Lost })
 	out.Problems = slices.Concat(shardProblems(out.Shards, s.NameOf), peerProblems(out), guestProblems(out.Guests), s.hostProblems(), backups,
-		serving, brakes, api, isolation, pathProblems(out))
+		serving, failedNodeProblems(out, nodes), brakeProblems(nodes), api, isolation, pathProblems(out))
 	out.Unheard = unheard(out.Peers, silent)
 	if note := oneVote(out); note != "" {
 		out.Notes = append(out.Notes, note)
@@ -384,21 +385,17 @@ func (p *Peer) namespaces(ctx context.Context) map[uint64][]string {
 	return found
 }
 
-// brakes says where pods of lost nodes are not replaced, because too many were lost at once.
-func (s State) brakes(ctx context.Context) []string {
+// localNodes reads the Nodes from this peer's replica of the meta shard.
+func (s State) localNodes(ctx context.Context) (nodes []*corev1.Node) {
 	list, err := s.Host.List(ctx, consensus.MetaShard, consensus.ListOptions{Prefix: feed.Nodes}, consensus.Local)
 	if err != nil {
 		return nil // that the meta shard cannot be read is said already
 	}
-	view := placement.NewView()
 	for _, kv := range list.KVs {
-		if node, err := feed.Decode(kv.Value, kv.Mod); err == nil {
-			view.Upsert(node)
+		object, _ := feed.Decode(kv.Value, kv.Mod) // a record that cannot be decoded is no Node
+		if node, ok := object.(*corev1.Node); ok {
+			nodes = append(nodes, node)
 		}
 	}
-	var found []string
-	for _, brake := range repair.Brakes(view, repair.Defaults()) {
-		found = append(found, problems.Evictions.Say(brake.Reason))
-	}
-	return found
+	return nodes
 }

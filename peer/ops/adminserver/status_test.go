@@ -6,11 +6,46 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"shoal/consensus"
+	"shoal/internal/rules/nodehealth"
 	"shoal/peer/health/problems"
 	"shoal/peer/ops/adminapi"
 	"shoal/placement/repair"
 )
+
+func TestFailedNodeProblems(t *testing.T) {
+	status := &adminapi.Status{
+		Name:   "here",
+		Peers:  []adminapi.PeerStatus{{Name: "here", State: "alive"}, {Name: "full", State: "alive"}, {Name: "down", State: "failed"}},
+		Guests: []adminapi.PeerStatus{{Name: "guest", State: "alive"}},
+	}
+	for _, c := range []struct {
+		node  string
+		state nodehealth.State
+		named bool
+	}{
+		{"full", nodehealth.Failed, true},
+		{"full", nodehealth.Fenced, true},
+		{"guest", nodehealth.Fenced, true},
+		{"full", nodehealth.Degraded, false},
+		{"full", nodehealth.Recovering, false},
+		{"here", nodehealth.Fenced, false},
+		{"down", nodehealth.Fenced, false},
+	} {
+		node := &corev1.Node{}
+		node.Name = c.node
+		nodehealth.Verdict{State: c.state, Cause: nodehealth.TunnelDown}.Apply(node, time.Time{})
+		var want []string
+		if c.named {
+			want = []string{c.node + " is up, but has failed: " + nodehealth.TunnelDown.Symptom() + " (for the fix: peer why node/" + c.node + ")"}
+		}
+		if got := failedNodeProblems(status, []*corev1.Node{node}); !slices.Equal(got, want) {
+			t.Errorf("%s is %s: got %q, want %q", c.node, c.state, got, want)
+		}
+	}
+}
 
 func TestDescribeShard(t *testing.T) {
 	voter := func(peer string, id uint64) consensus.Member {
