@@ -176,6 +176,32 @@ func TestSymptoms(t *testing.T) {
 	}
 }
 
+// TestTunnelThatNeverWorkedIsReportedLater: the other nodes may still be learning the key of a new node.
+func TestTunnelThatNeverWorkedIsReportedLater(t *testing.T) {
+	untilCritical := func(worksFor time.Duration) (took time.Duration) {
+		synctest.Test(t, func(t *testing.T) {
+			m := &machine{chance: rand.New(rand.NewPCG(1, 2)), replies: map[netip.Addr]int{}}
+			monitor := m.monitor()
+			go func() { _ = monitor.Run(t.Context()) }()
+			time.Sleep(worksFor)
+			unanswered := m.set(faults{loss: [2]float64{1, 1}})
+			for m.set(faults{loss: [2]float64{1, 1}}) == unanswered {
+				time.Sleep(round / 10)
+			}
+			for monitor.Report().Symptoms[health.TunnelDown] != health.Critical && took < 2*time.Minute {
+				time.Sleep(round)
+				took += round
+			}
+		})
+		return took
+	}
+	settled := untilCritical(time.Minute)
+	young := untilCritical(time.Second)
+	if settled > 20*time.Second || (young-settled-30*time.Second).Abs() > round {
+		t.Errorf("from the first lost echo, a tunnel fails after %s, and one that never worked after %s; want 30 s more", settled, young)
+	}
+}
+
 // TestInheritedSymptomLastsAsLongAsItsFault starts a monitor on a host whose fault continues, and on one that was repaired.
 func TestInheritedSymptomLastsAsLongAsItsFault(t *testing.T) {
 	for cause, c := range map[health.Cause]struct {
