@@ -29,8 +29,19 @@ const blockTunnel = `table netdev %[1]s {
 	chain received { type filter hook egress device %[1]q priority 0; udp dport 51820 drop; }
 }`
 
+// awaitFirstEcho sleeps until the peer has run for 35 s. A tunnel that fails before its probe's first reply is reported 30 s later.
+const awaitFirstEcho = `left=$((35 + $(systemctl show -P ActiveEnterTimestampMonotonic peer) / 1000000 - $(cut -d. -f1 /proc/uptime)))
+[ $left -le 0 ] || sleep $left`
+
 // loseTunnel blocks the tunnel of a host whose peer stays reachable.
 func (m *machines) loseTunnel(ctx context.Context) error {
+	err := m.each(func(h *host) error {
+		_, err := h.run(ctx, awaitFirstEcho)
+		return err
+	})
+	if err != nil {
+		return err
+	}
 	return m.lose(ctx, loss{
 		name:   "tunnel blocked",
 		cause:  "tunnel",
