@@ -42,6 +42,7 @@ services:
 `
 
 // slowStarts has no health checks. php's new pod starts beside the old one, and late's second replica starts on another node than the first.
+// Without its hostname, a second replica would change late's pod template, and so replace the first.
 const slowStarts = `
 services:
   php:
@@ -51,6 +52,7 @@ services:
     pull_policy: never
     command: [sh, -c, "busybox sleep 4; exec redis-server"]
     working_dir: /tmp
+    hostname: late
     deploy: {replicas: "${VERSION:-1}"}
 `
 
@@ -146,6 +148,9 @@ func runningPod(t *testing.T, app labvisitor.App, service string) corev1.Pod {
 func secondReplicaAwaitedItsPort(t *testing.T, app labvisitor.App, first corev1.Pod) {
 	t.Helper()
 	pods := must1(app.Pods(t.Context()))(t)
+	if !slices.ContainsFunc(pods, func(pod corev1.Pod) bool { return pod.UID == first.UID && pod.DeletionTimestamp == nil }) {
+		t.Fatal("the update replaced the first replica of late")
+	}
 	i := slices.IndexFunc(pods, func(pod corev1.Pod) bool { return pod.GenerateName == first.GenerateName && pod.UID != first.UID })
 	if i < 0 {
 		t.Fatal("late has no second replica")
