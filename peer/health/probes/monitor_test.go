@@ -185,7 +185,10 @@ func TestTunnelThatNeverWorkedIsReportedLater(t *testing.T) {
 			go func() { _ = monitor.Run(t.Context()) }()
 			time.Sleep(worksFor)
 			unanswered := m.set(faults{loss: [2]float64{1, 1}})
-			for m.set(faults{loss: [2]float64{1, 1}}) == unanswered {
+			for since := time.Now(); m.set(faults{loss: [2]float64{1, 1}}) == unanswered; {
+				if time.Since(since) > time.Minute {
+					t.Fatal("the probe sent no echo request within a minute")
+				}
 				time.Sleep(round / 10)
 			}
 			for monitor.Report().Symptoms[health.TunnelDown] != health.Critical && took < 2*time.Minute {
