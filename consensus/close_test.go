@@ -9,8 +9,8 @@ import (
 	"shoal/consensus/store"
 )
 
-// TestClosingWhatIsPassedWritesNothing: whoever wants a shard to be at a revision makes it write only if it is not there, also where it has
-// no replica to look at.
+// TestClosingWhatIsPassedWritesNothing: a caller that needs a shard at a revision causes a write only if the shard is behind, also on a
+// host without a replica.
 func TestClosingWhatIsPassedWritesNothing(t *testing.T) {
 	network := consensustest.NewNetwork()
 	change := func(c *consensus.Config) { c.DataShards = 1 }

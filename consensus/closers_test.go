@@ -9,8 +9,7 @@ import (
 	"shoal/consensus/store"
 )
 
-// TestConcurrentClosesShareEntries: whoever calls while an entry is under way gets
-// the next one, which all of them share.
+// TestConcurrentClosesShareEntries: all calls that arrive while an entry is in flight share the next entry.
 func TestConcurrentClosesShareEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := closers{serve: func(f func()) bool { go f(); return true }}

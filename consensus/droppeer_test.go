@@ -59,7 +59,7 @@ func TestWhatWaitsForALostPeerGoesElsewhere(t *testing.T) {
 	})
 }
 
-// A connection that takes longer than requests wait for it is not begun anew: an overloaded peer would do nothing but handshakes.
+// A dial that outlasts the requests that wait for it is not restarted: an overloaded peer would do nothing but handshakes.
 func TestASlowHandshakeComesToItsEnd(t *testing.T) {
 	network, hosts, _ := trio(t, nil)
 	mustPut(t, hosts["a"], 1, "k", "v")

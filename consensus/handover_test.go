@@ -15,7 +15,7 @@ import (
 	"shoal/consensus/consensustest"
 )
 
-// TestASilentVoterKeepsNobodyFromHandingOver: a host without power refuses nothing, so whoever asks it waits. The leader's shards go to the third
+// TestASilentVoterKeepsNobodyFromHandingOver: a host without power refuses nothing, so a request to it hangs. The leader's shards go to the third
 // voter all the same, whichever of the two is asked first.
 func TestASilentVoterKeepsNobodyFromHandingOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

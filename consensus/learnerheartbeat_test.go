@@ -38,7 +38,7 @@ func TestACopyFillsAfterAShrinkUnderReads(t *testing.T) {
 }
 
 // The same where the shard is to move: the new voter has to fill before it may vote, and the deaf leader's replica is not assigned any more
-// when it is started anew.
+// when it restarts.
 func TestAShardMovesAfterAShrinkUnderReads(t *testing.T) {
 	a, b := readUnderWay(t)
 	for round := range 3 {

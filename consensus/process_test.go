@@ -23,7 +23,7 @@ import (
 	"shoal/internal/testkit/transcript"
 )
 
-// The tests of faults that end a process run each host in one of its own: this test binary, started anew, over real sockets. It takes
+// The tests of faults that end a process run each host in one of its own: this test binary, executed again, over real sockets. It takes
 // orders as lines of JSON on its standard input and answers each with one.
 
 const processConfig = "SHOAL_TEST_HOST"
@@ -407,7 +407,7 @@ func TestARaftPanicCostsOneShardsReplica(t *testing.T) {
 	}
 }
 
-// TestAPlainPanicIsCountedToo puts an entry into a shard's log over which dragonboat panics plainly, at each start anew: the runtime ends
+// TestAPlainPanicIsCountedToo puts an entry into a shard's log over which dragonboat panics plainly, at every start: the runtime ends
 // the process each time, and the next one knows whose fault that was, until the replica is quarantined and the host serves the others.
 func TestAPlainPanicIsCountedToo(t *testing.T) {
 	c := &child{hostProcess: hostProcess{Peer: "a", Dir: t.TempDir(), Peers: freeAddresses(t, "a")}}

@@ -8,7 +8,7 @@ import (
 	"shoal/consensus"
 )
 
-// expires waits for the end of a watch that has nothing more to deliver, and whose reader has to list anew.
+// expires waits for the end of a watch that has nothing more to deliver, and whose reader has to list again.
 func expires(t *testing.T, w *consensus.Watch) {
 	t.Helper()
 	select {
@@ -54,13 +54,13 @@ func TestWhoSawALostWriteListsAnew(t *testing.T) {
 		if err != nil || len(list.KVs) != 0 {
 			t.Fatalf("a peer %s lists %v: %v", name, list.KVs, err)
 		}
-		anew, err := h.Watch(within(t, timeout), 1, consensus.WatchOptions{Prefix: "/w/", After: list.Revision})
+		second, err := h.Watch(within(t, timeout), 1, consensus.WatchOptions{Prefix: "/w/", After: list.Revision})
 		if err != nil {
 			t.Fatal(err)
 		}
 		written := mustPut(t, h, 1, "/w/new", name)
-		if events := <-anew.Events(); len(events) != 1 || events[0].Revision != written {
-			t.Errorf("after a new list, a peer %s sees %v: %v", name, events, anew.Err())
+		if events := <-second.Events(); len(events) != 1 || events[0].Revision != written {
+			t.Errorf("after a new list, a peer %s sees %v: %v", name, events, second.Err())
 		}
 	}
 }

@@ -92,7 +92,7 @@ func TestARumourSaysWhomToAsk(t *testing.T) {
 	}
 }
 
-// TestWatchesOfTheMetaShardAreSpread over its living voters, whoever leads. Nobody is left out for that, and other shards are watched at
+// TestWatchesOfTheMetaShardAreSpread over its live voters, whichever leads. Nobody is left out for that, and other shards are watched at
 // their leaders.
 func TestWatchesOfTheMetaShardAreSpread(t *testing.T) {
 	const hosts = 300

@@ -13,7 +13,7 @@ import (
 	"shoal/internal/testkit/polling"
 )
 
-// burner is a Deployment that uses all the processor time it may have, as long as its file says so, and its autoscaler.
+// burner is a Deployment that uses all the CPU time it may have, as long as its file says so, and its autoscaler.
 func burner(name string) string {
 	return fmt.Sprintf(`
 apiVersion: apps/v1

@@ -176,7 +176,7 @@ func (s *survival) restored(t *testing.T, c *cluster) {
 	}
 	first, second := c.Peers[0], c.Peers[1]
 	for _, peer := range []*lab.Peer{first, second} {
-		if err := errors.Join(peer.Wipe(), c.Mend(peer)); err != nil {
+		if err := errors.Join(peer.Wipe(), c.Reconnect(peer)); err != nil {
 			t.Fatal(err)
 		}
 	}

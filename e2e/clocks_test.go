@@ -40,7 +40,7 @@ func TestClocks(t *testing.T) {
 	before := c.readyPods(t, soon, clockNamespaces[0], "app=db", 3)
 	w := &writes{c: c, confirmed: map[string]bool{}}
 	for _, ahead := range []time.Duration{5 * time.Hour, -5 * time.Hour} {
-		// Whoever leads the meta shard now has the most to get wrong.
+		// The current meta leader has the most to get wrong.
 		wrong := c.metaLeader(t)
 		t.Run(fmt.Sprintf("the meta leader's clock jumps by %v", ahead), func(t *testing.T) {
 			if err := c.SetClock(wrong, ahead); err != nil {
@@ -166,7 +166,7 @@ func (w *writes) farOff(t *testing.T, wrong *lab.Peer, ahead time.Duration) {
 		}
 		return nil
 	})
-	// Whoever asks it still reads what there is, over all shards.
+	// Its clients still read what there is, over all shards.
 	client, err := w.c.ClientOf(slices.Index(w.c.Peers, wrong))
 	if err != nil {
 		t.Fatal(err)

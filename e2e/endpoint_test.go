@@ -322,7 +322,7 @@ func (c *endpointLab) killEachHolder(t *testing.T, work func(ctx context.Context
 		polling.Until(t, often, soon, "the client works without "+victim.Name, func(ctx context.Context) error { return work(ctx, round) })
 		t.Logf("%s killed (holder: %t): the client succeeded after %s", victim.Name, victim == holder, time.Since(at).Round(10*time.Millisecond))
 		informed()
-		must(t, c.Mend(victim))
+		must(t, c.Reconnect(victim))
 		// The arguments of the printed join command stay in a host's configuration.
 		must(t, victim.Boot(t.Context(), apiAddress))
 		awaitShards(t, victim, 3, 0)

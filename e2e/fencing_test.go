@@ -169,7 +169,7 @@ func TestFencingOnTwoHosts(t *testing.T) {
 			if !isFrozen(other, string(plain.UID)) {
 				t.Error("the fenced pod runs without quorum")
 			}
-			must(t, c.Mend(voter))
+			must(t, c.Reconnect(voter))
 			c.back(t, voter)
 			running("local", "leased", "tolerating")
 			expectThawed(t, c, other, plain, pid)

@@ -64,7 +64,7 @@ func podsRebalanced(t *testing.T, c *cluster) {
 	if _, err := c.Peers[0].Command(t.Context(), "set", "rebalance", "twice"); err == nil || !strings.Contains(err.Error(), "off, once or always") {
 		t.Errorf("a value that is none: %v", err)
 	}
-	// A leader may have been through before it heard of the label, so whoever finds it off and nothing moved asks again.
+	// A leader may finish before it sees the label. So if the setting is off and no pod has moved, the test sets it again.
 	polling.Until(t, often, 2*soon, "a pod has moved, and the setting is off again", func(ctx context.Context) error {
 		is, err := c.Peers[0].Command(ctx, "set", "rebalance") // three heads, the name, the value
 		if err != nil || strings.Fields(is)[4] != "off" {

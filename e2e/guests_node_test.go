@@ -129,7 +129,7 @@ func (b *branchLab) feedersFail(t *testing.T) {
 		return err
 	})
 	_, err := other.Command(t.Context(), "wait", "-n", invited, "pod/late", "--for=condition=Ready", "--timeout", soon.String())
-	must(t, errors.Join(err, b.Mend(first)))
+	must(t, errors.Join(err, b.Reconnect(first)))
 	b.back(t, first)
 
 	second, _ := b.feeder(t, nil)

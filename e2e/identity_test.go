@@ -59,7 +59,7 @@ func clonedUnseen(t *testing.T, c *cluster, spare *lab.Peer) {
 	polling.Until(t, often, soon, "the copy runs", func(context.Context) error {
 		return said(second, "no other peer is reachable at its known address")
 	})
-	if err := c.Mend(second); err != nil {
+	if err := c.Reconnect(second); err != nil {
 		t.Fatal(err)
 	}
 	select {

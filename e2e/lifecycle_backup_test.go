@@ -112,7 +112,7 @@ func (l *lifecycle) loseHost() {
 	l.succeeds("volume restore --node %s --yes %s", host.Name, l.backups())
 	l.note("# a new host joins as %s", host.Name)
 	token := strings.TrimSpace(l.succeeds("token create --quiet"))
-	must(l.t, l.Mend(host))
+	must(l.t, l.Reconnect(host))
 	must(l.t, host.Boot(l.t.Context(), l.Peers[l.living()].Address, "--token", token))
 	_, err = host.Command(l.t.Context(), "image", "import", tools.image)
 	must(l.t, err)

@@ -92,7 +92,7 @@ var operations = slices.Concat(deployments, []operation{
 	}},
 	{"kill a host", 2, func(l *lifecycle) {
 		l.during(func(host *lab.Peer) { l.note("# %s loses power", host.Name); must(l.t, l.Cut(host)) },
-			func(host *lab.Peer) { l.note("# %s boots", host.Name); must(l.t, l.Mend(host)); l.back(l.t, host) })
+			func(host *lab.Peer) { l.note("# %s boots", host.Name); must(l.t, l.Reconnect(host)); l.back(l.t, host) })
 	}},
 	{"pause a host", 1, func(l *lifecycle) {
 		l.during(func(host *lab.Peer) { l.note("# %s is paused", host.Name); must(l.t, faults.PauseHost(host)) },

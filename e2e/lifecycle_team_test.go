@@ -173,7 +173,7 @@ func (l *lifecycle) restoreCluster() {
 		must(l.t, l.Cut(host))
 	}
 	for _, host := range l.Peers {
-		must(l.t, errors.Join(host.Wipe(), l.Mend(host)))
+		must(l.t, errors.Join(host.Wipe(), l.Reconnect(host)))
 	}
 	for _, claim := range l.ledger.claims {
 		l.rewind(claim, saved)

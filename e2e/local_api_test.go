@@ -72,7 +72,7 @@ func TestOperatorSurvivesADeadHost(t *testing.T) {
 		t.Fatalf("the operator has lost its Lease: %d restarts", restarts)
 	}
 
-	must(t, c.Mend(victim))
+	must(t, c.Reconnect(victim))
 	must(t, victim.Boot(t.Context()))
 	c.nodeIs(t, victim.Name, corev1.ConditionTrue)
 	polling.Until(t, time.Second, soon, "the victim is an endpoint of the API again", func(ctx context.Context) error {

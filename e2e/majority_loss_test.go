@@ -17,7 +17,7 @@ import (
 	"shoal/sim/lab"
 )
 
-// leadersLost kills the processes of all peers that lead anything, at the same moment: the store elects anew, and no container notices.
+// leadersLost kills the processes of all peers that lead anything, at the same moment: the shards elect new leaders, and no container notices.
 func leadersLost(t *testing.T, c *cluster) {
 	ns := c.namespace(t, "leaders")
 	c.apply(t, ns, patient(web("web", 10, "w")))

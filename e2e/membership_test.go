@@ -19,7 +19,7 @@ import (
 // kept is the namespace whose objects must survive everything.
 const kept = "kept"
 
-// TestMembership proves what becomes of the store when peers are lost, move, and begin anew. The steps share one lab and build on one
+// TestMembership checks the store when peers are lost, move, and start afresh. The steps share one lab and build on one
 // another, so the first failure ends it.
 func TestMembership(t *testing.T) {
 	t.Parallel()
@@ -177,7 +177,7 @@ func recovered(t *testing.T, c *cluster) {
 // lostComeBack: together the two are a majority of what was, and must not go on as that.
 func lostComeBack(t *testing.T, c *cluster) {
 	for _, peer := range c.Peers[1:] {
-		if err := errors.Join(c.Mend(peer), peer.Start()); err != nil {
+		if err := errors.Join(c.Reconnect(peer), peer.Start()); err != nil {
 			t.Fatal(err)
 		}
 	}

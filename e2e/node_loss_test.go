@@ -158,7 +158,7 @@ func nodeDies(t *testing.T, c *cluster) {
 		t.Errorf("the pod that stays for ever: %+v", loyal)
 	}
 
-	if err := c.Mend(victim); err != nil {
+	if err := c.Reconnect(victim); err != nil {
 		t.Fatal(err)
 	}
 	c.back(t, victim)

@@ -64,7 +64,7 @@ func argoCDSurvivesNodeLoss(t *testing.T) {
 	if argo.controller(t).Spec.NodeName == victim.Name {
 		t.Fatal("the controller is still on the lost node")
 	}
-	must(t, c.Mend(victim))
+	must(t, c.Reconnect(victim))
 	must(t, victim.Boot(t.Context()))
 	c.nodeIs(t, victim.Name, corev1.ConditionTrue)
 

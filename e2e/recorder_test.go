@@ -19,7 +19,7 @@ func recorded(name string, replicas int, dir string) string {
 	manifest = strings.Replace(manifest, "  serviceName:", "  podManagementPolicy: Parallel\n  serviceName:", 1)
 	return manifest + fmt.Sprintf(`      containers:
       - {name: main, image: %s, args: [record, /record], volumeMounts: [{name: record, mountPath: /record}]}
-      volumes: [{name: record, hostPath: {path: %q, type: Directory}}] # a pod that starts after the test must not make it anew
+      volumes: [{name: record, hostPath: {path: %q, type: Directory}}] # a pod that starts after the test must not re-create it
 `, testImage, dir)
 }
 

@@ -66,7 +66,7 @@ func TestTheTunnelOutlivesThePeer(t *testing.T) {
 				t.Errorf("no packet came through for %s, want %s at most", pause, end.most)
 			}
 			if now := tunnelLink(t, victim); now.Index != link.Index {
-				t.Errorf("interface %s was made anew", now.Name)
+				t.Errorf("interface %s was re-created", now.Name)
 			}
 		})
 	}

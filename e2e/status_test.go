@@ -17,8 +17,8 @@ import (
 // admins are clients of the peers' administration sockets, by data directory.
 var admins sync.Map
 
-// status is what a peer says about itself. Whoever waits for something asks often, and each start of the peer's program would cost a quarter
-// of a second of a processor: so its socket is asked, as that program does.
+// status returns a peer's status. Tests poll it often, and each start of the peer's binary would cost a quarter of a second of CPU time.
+// So it calls the peer's socket, as that binary does.
 func status(t testing.TB, peer *lab.Peer) (*adminapi.Status, error) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()

@@ -245,7 +245,7 @@ func lostPeerReplaced(t *testing.T, c *cluster) {
 
 func lostPeerReturns(t *testing.T, c *cluster) {
 	back := lost.peer
-	if err := c.Mend(back); err != nil {
+	if err := c.Reconnect(back); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), soon)
@@ -319,7 +319,7 @@ func metaLeaderLost(t *testing.T, c *cluster) {
 		c.client = client
 	}
 	c.nodeIs(t, leader.Name, corev1.ConditionUnknown)
-	if err := c.Mend(leader); err != nil {
+	if err := c.Reconnect(leader); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), soon)

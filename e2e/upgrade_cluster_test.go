@@ -14,8 +14,8 @@ import (
 	"shoal/peer/wire/adminapi"
 )
 
-// roll gives all peers a newer program with one command, after one that does not start, which has to be taken back. Whoever asks a Service, or the
-// API through any peer, notices neither.
+// roll upgrades all peers with one command, after a binary that does not start has been rolled back. Clients of a Service, or of the
+// API through any peer, notice neither.
 func (u *upgrade) roll(t *testing.T) {
 	before, near := u.steady(t), u.serviceIP(t, upgraded, "near")
 	users := []*requester{u.keepAsking(t, "the API", func(ctx context.Context) error {

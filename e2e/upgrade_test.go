@@ -291,7 +291,7 @@ func (u *upgrade) everyPodAnswers(t *testing.T, from *lab.Peer) {
 	t.Logf("every pod answers %s after %s", from.Name, time.Since(begun).Round(time.Millisecond))
 }
 
-// end lets the users end and asks them. A pod that begins anew finds what it had written before the upgrade.
+// end lets the users end and asks them. A restarted pod finds what it had written before the upgrade.
 func (u *upgrade) end(t *testing.T) {
 	for _, user := range u.users {
 		user.end(t, "through the upgrade")
@@ -324,7 +324,7 @@ func settingValues(table string) map[string]string {
 	return values
 }
 
-// restore begins the cluster anew from the release's backup, on a new host and without the others.
+// restore re-creates the cluster from the release's backup, on a new host and without the others.
 func (u *upgrade) restore(t *testing.T) {
 	for _, peer := range u.Peers {
 		if err := u.Cut(peer); err != nil {

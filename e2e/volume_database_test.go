@@ -237,7 +237,7 @@ func (m *moving) bothDie(t *testing.T) {
 	old := m.pod(t).UID
 	must(t, primary.KillVolumes(control.RoleServe, control.RoleHold))
 	m.eventSays(t, "default", lab.DatabasePod, "VolumeLost")
-	m.podIs(t, "default", lab.DatabasePod, "made anew", func(pod *corev1.Pod) bool { return ready(pod) && pod.UID != old })
+	m.podIs(t, "default", lab.DatabasePod, "re-created", func(pod *corev1.Pod) bool { return ready(pod) && pod.UID != old })
 	m.commits(t, l)
 }
 

@@ -27,10 +27,10 @@ func TestReplicatedVolumes(t *testing.T) {
 		{"a clone has the moment at which it was asked for", r.clones},
 		{"a snapshot outlives its volume", r.snapshots},
 		{"copies of an encrypted volume are unreadable", r.encryption},
-		{"damage is mended, or named", r.rot},
+		{"damage is repaired, or reported", r.rot},
 		{"copies come to where a pod has to run", r.summons},
 		{"backups hold what has changed", r.backups},
-		{"a lost copy is made anew, and an old one accepted", r.losses},
+		{"a lost replica is rebuilt, and an old one accepted", r.losses},
 		{"records from a backup win against no newer copy", r.restored},
 		{"a host that leaves hands its copies over", r.leaving},
 	})
@@ -309,7 +309,7 @@ func (r replicating) losses(t *testing.T) {
 
 	must(t, r.Cut(other))
 	r.in(t, ns, "one", "echo the-newer-data >/data/file; sync")
-	must(t, errors.Join(r.Cut(primary), r.Mend(other)))
+	must(t, errors.Join(r.Cut(primary), r.Reconnect(other)))
 	r.back(t, other)
 	r.volumeIs(t, claim, "Unavailable")
 	r.says(t, "set", "replace-after", "5s")
@@ -319,7 +319,7 @@ func (r replicating) losses(t *testing.T) {
 	wants(t, r.in(t, ns, "one", "cat /data/file"), "old")
 	r.volumeIs(t, claim, "Healthy", "peer-1", other.Name)
 	r.says(t, "set", "replace-after", "1m")
-	must(t, r.Mend(primary))
+	must(t, r.Reconnect(primary))
 	r.back(t, primary)
 	r.newerReplicaIsKept(t, primary, v.Name, "the-newer-data")
 
@@ -365,11 +365,11 @@ func (r replicating) restored(t *testing.T) {
 	r.podIs(t, shelf, "first", "ready", ready)
 	must(t, r.Cut(r.Peers[2]))
 	r.in(t, shelf, "first", "echo after-the-backup >/data/file; sync")
-	// The host with the oldest copy begins the cluster anew, and all keep their copies.
+	// The host with the oldest replica re-creates the cluster, and all hosts keep their replicas.
 	for _, peer := range r.Peers {
 		aside := filepath.Join(r.Dir, "copies-of-"+peer.Name)
-		must(t, errors.Join(r.Cut(peer), os.Rename(filepath.Join(peer.Dir, "copies"), aside), peer.Wipe(), r.Mend(peer), os.Mkdir(peer.Dir, 0o700),
-			os.Rename(aside, filepath.Join(peer.Dir, "copies"))))
+		must(t, errors.Join(r.Cut(peer), os.Rename(filepath.Join(peer.Dir, "copies"), aside), peer.Wipe(), r.Reconnect(peer),
+			os.Mkdir(peer.Dir, 0o700), os.Rename(aside, filepath.Join(peer.Dir, "copies"))))
 	}
 	first := r.Peers[2]
 	_, err := first.Command(t.Context(), "restore", "--name", first.Name, file)

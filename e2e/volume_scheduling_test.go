@@ -142,7 +142,7 @@ func drainWaits(t *testing.T, c *cluster) {
 	if err := drain(last, "3s"); err == nil || !strings.Contains(err.Error(), why) {
 		t.Errorf("draining the node without pods: %v", err)
 	}
-	must(t, c.Mend(other))
+	must(t, c.Reconnect(other))
 	c.back(t, other)
 	must(t, drain(last, "90s"))
 	c.kubectl(t, "uncordon", last.Name)

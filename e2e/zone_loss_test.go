@@ -96,7 +96,7 @@ func zoneLost(t *testing.T, c *cluster) {
 		}
 		return nil
 	})
-	if err := c.Mend(zone[0]); err != nil {
+	if err := c.Reconnect(zone[0]); err != nil {
 		t.Fatal(err)
 	}
 	c.back(t, zone[0])
@@ -118,7 +118,7 @@ func zoneLost(t *testing.T, c *cluster) {
 			t.Errorf("pod %s, whose node was never lost, was replaced", uid)
 		}
 	}
-	if err := errors.Join(c.Mend(zone[1]), c.Mend(zone[2])); err != nil {
+	if err := errors.Join(c.Reconnect(zone[1]), c.Reconnect(zone[2])); err != nil {
 		t.Fatal(err)
 	}
 	c.back(t, zone[1:]...)

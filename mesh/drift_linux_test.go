@@ -433,9 +433,9 @@ func TestEveryToolReadsTheRules(t *testing.T) {
 	}
 }
 
-// TestWhatBeganMeanwhileIsMended: while the rules are missing, conntrack records connections without filtering or NAT, and never
+// TestRepairChecksUnfilteredConnections: while the rules are missing, conntrack records connections without filtering or NAT, and never
 // evaluates them again. After the repair, forbidden connections must be cut off, and the others must work from the same source port.
-func TestWhatBeganMeanwhileIsMended(t *testing.T) {
+func TestRepairChecksUnfilteredConnections(t *testing.T) {
 	h := openHost(t)
 	sh(t, "nft 'table ip others { chain track { type filter hook prerouting priority 0; ct state invalid drop; }; }'")
 	t.Cleanup(func() { sh(t, "nft delete table ip others || true") })

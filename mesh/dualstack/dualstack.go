@@ -21,7 +21,7 @@ func Check(second netip.Prefix) error {
 	return nil
 }
 
-// Of is the second address of whoever has ip; invalid where there is no second range.
+// Of returns the address in the second CIDR that belongs to ip. The result is invalid without a second CIDR.
 func Of(second netip.Prefix, ip netip.Addr) netip.Addr {
 	if !second.IsValid() || !ip.Is4() {
 		return netip.Addr{}

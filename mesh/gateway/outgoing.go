@@ -133,7 +133,7 @@ func (o *outgoing) request(scheme, address string) *http.Request {
 	target := *o.url
 	target.Scheme, target.Host = scheme, address
 	if path, _, _ := strings.Cut(o.uri(), "?"); o.asked != "" && !strings.HasPrefix(path, "//") {
-		target.Opaque = path // net/url would encode a path with a character such as | anew, and turn its %2F into a slash
+		target.Opaque = path // net/url would re-encode a path with a character such as |, and turn its %2F into a slash
 	}
 	header := make(http.Header, len(o.header)+4)
 	for name, values := range o.header {

@@ -285,8 +285,8 @@ func TestNameTaken(t *testing.T) {
 		if err := errors.Join(impostor.Shutdown(), b.Shutdown()); err != nil {
 			t.Fatal(err)
 		}
-		anew := virtual(t, n, 4, func(c *Config) { c.Name = "node-2" })
-		if err := anew.Join(t.Context(), []netip.AddrPort{a.advertise}); err != nil {
+		recreated := virtual(t, n, 4, func(c *Config) { c.Name = "node-2" })
+		if err := recreated.Join(t.Context(), []netip.AddrPort{a.advertise}); err != nil {
 			t.Errorf("the name's owner is dead: %v", err)
 		}
 		within(t, 5*time.Second, "the former self is given up", func() bool { return !a.IsAlive(ids(2)[0]) })

@@ -75,8 +75,8 @@ func (m *Memory) Restore(context.Context, drift.Change) ([]string, error) { retu
 // Damaged returns no attachments.
 func (m *Memory) Damaged(context.Context, []Attachment) ([]Attachment, error) { return nil, nil }
 
-// Mend does nothing.
-func (m *Memory) Mend(context.Context, Attachment) (string, error) { return "", nil }
+// Repair does nothing.
+func (m *Memory) Repair(context.Context, Attachment) (string, error) { return "", nil }
 
 // Teardown discards the node and all attachments.
 func (m *Memory) Teardown(context.Context) error {

@@ -57,10 +57,10 @@ type Links interface {
 	// Restore repairs the node's addresses, routes, sysctls and rules after another process has changed them, and returns a
 	// description of each repair.
 	Restore(ctx context.Context, change drift.Change) (gone []string, err error)
-	// Damaged returns the attachments whose link or routes are no longer as Attach configured them. Mend repairs one of them, and
+	// Damaged returns the attachments whose link or routes are no longer as Attach configured them. Repair repairs one of them, and
 	// returns a short description of the damage, or "" if the pod no longer exists.
 	Damaged(ctx context.Context, of []Attachment) ([]Attachment, error)
-	Mend(ctx context.Context, a Attachment) (gone string, err error)
+	Repair(ctx context.Context, a Attachment) (gone string, err error)
 	// Existing lists the complete attachments.
 	Existing(ctx context.Context) ([]Attachment, error)
 	// Teardown removes all attachments and the node's configuration.

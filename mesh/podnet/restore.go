@@ -60,5 +60,5 @@ func (n *Network) repair(ctx context.Context, a Attachment) (what string, err er
 	if !attached {
 		return "", nil
 	}
-	return n.links.Mend(ctx, attachment)
+	return n.links.Repair(ctx, attachment)
 }

@@ -155,8 +155,8 @@ func (k *kernelLinks) Damaged(_ context.Context, of []Attachment) ([]Attachment,
 	return damaged, nil
 }
 
-// Mend implements Links. The pod's connections resume once its address is reachable again.
-func (k *kernelLinks) Mend(ctx context.Context, a Attachment) (string, error) {
+// Repair implements Links. The pod's connections resume once its address is reachable again.
+func (k *kernelLinks) Repair(ctx context.Context, a Attachment) (string, error) {
 	name := HostLink(a.PodUID)
 	link, err := k.links.LinkByName(name)
 	if err == nil {

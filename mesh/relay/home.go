@@ -19,7 +19,7 @@ import (
 const (
 	// homes is at how many others a peer is at home: with two, one may die and nothing is lost but its connections.
 	homes = 2
-	// homeAgain is when a home is looked for anew, if there are too few.
+	// homeAgain is the delay before the next search for a home, while there are too few.
 	homeAgain = time.Second
 )
 

@@ -272,7 +272,7 @@ func (c *Change) detailObject() {
 		if patch, err := jsonpatch.CreateMergePatch(after, before); err == nil {
 			c.Undo = &Undo{Method: "PATCH", Path: object, Body: patch}
 		}
-	case text(c.before, "metadata", "ownerReferences") == "" && c.About.Kind != placement.KindNode: // owners make theirs anew
+	case text(c.before, "metadata", "ownerReferences") == "" && c.About.Kind != placement.KindNode: // an owner re-creates its objects
 		c.Undo = &Undo{Method: "POST", Path: c.collection(), Body: before}
 	}
 }

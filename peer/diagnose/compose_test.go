@@ -331,7 +331,7 @@ func TestWarningsOfReplacedRevisionsAreHidden(t *testing.T) {
 	p.pod.CreationTimestamp = metav1.NewTime(now)
 	got += count()
 	if got != "121" {
-		t.Errorf("warnings while healthy, failed, and failing anew: %s", got)
+		t.Errorf("warnings while healthy, failed, and failing again: %s", got)
 	}
 }
 

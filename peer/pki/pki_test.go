@@ -233,7 +233,7 @@ func TestACertificateOfAWrongClock(t *testing.T) {
 			return time.Now().After(leaf.NotBefore) && time.Now().Before(leaf.NotAfter)
 		}
 		if counts() {
-			t.Error("a certificate that had ended by the clock was not made anew")
+			t.Error("a certificate that had expired by the clock was not reissued")
 		}
 		ahead.Store(0)
 		if !counts() {

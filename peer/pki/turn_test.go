@@ -24,7 +24,7 @@ func step(t *testing.T, c *Cluster, kind Kind, now time.Time) *Cluster {
 	return next
 }
 
-// TestNoPeerIsCutOffByAStep: whoever is one step behind or ahead still knows the others, reads what they seal, and is understood.
+// TestNoPeerIsCutOffByAStep: a peer that is one step behind or ahead still knows the others, reads what they seal, and is understood.
 func TestNoPeerIsCutOffByAStep(t *testing.T) {
 	for _, kind := range Kinds {
 		t.Run(string(kind), func(t *testing.T) {

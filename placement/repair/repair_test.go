@@ -275,7 +275,7 @@ func TestDeletedNodeAndLeftovers(t *testing.T) {
 	}
 }
 
-// TestPardon: the current leader reverts the condition of an eviction that was granted but never carried out.
+// TestPardon: the current leader reverts the condition of an eviction that was granted but never executed.
 func TestPardon(t *testing.T) {
 	f := newFixture(t, 1, sameZone)
 	condemn := func(name, reason string, change func(*corev1.Pod)) {

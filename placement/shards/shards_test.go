@@ -121,7 +121,7 @@ func TestPaths(t *testing.T) {
 		{"who has left goes before the dead", down(peersOf("a", "b", "c", "d"), "c", time.Hour), "A B C D E", 5, "A B C D"},
 		{"a place is kept for who may be back", down(peersOf("a", "b", "d"), "d", 59*time.Second), "A B C", 3, ""},
 		{"but not for the dead", down(peersOf("a", "b", "d"), "d", 61*time.Second), "A B C", 3, "A B|B|a B"},
-		{"the last voter is kept whoever it was", peersOf("b"), "A b", 3, ""},
+		{"the last voter is always kept", peersOf("b"), "A b", 3, ""},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {

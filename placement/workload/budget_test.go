@@ -88,7 +88,7 @@ func TestBudgetFollows(t *testing.T) {
 	if got := c.guard(); got != "9 of 10 healthy, 7 wanted, 2 may go: SufficientPods" {
 		t.Error(got)
 	}
-	// The eviction API has granted two, of which one is never carried out.
+	// The eviction API has granted two, of which one is never executed.
 	b := c.budget().DeepCopy()
 	b.Status.DisruptedPods = map[string]metav1.Time{c.Pods("default")[1].Name: metav1.NewTime(c.Now), c.Pods("default")[2].Name: metav1.NewTime(c.Now)}
 	c.Put(b)

@@ -97,7 +97,7 @@ func TestSilentPeerIsFenced(t *testing.T) {
 		t.Error("a container that may run twice was killed")
 	}
 
-	// The next peer finds it so, and starts anew once its lease is renewed.
+	// The next peer finds it so, and starts again once its lease is renewed.
 	h.open()
 	for _, id := range []string{one.ID, two.ID} {
 		if state := h.waitExit(id); state.ExitCode != 137 {

@@ -106,7 +106,7 @@ func TestClaimsArePreparedOnce(t *testing.T) {
 	again.UID = "claim-again"
 	if _, err := claims.addUser(first.UID, again); err == nil ||
 		!strings.Contains(err.Error(), "old ResourceClaim with same name shared and different UID claim-shared still exists") {
-		t.Errorf("a claim that was made anew says %v", err)
+		t.Errorf("a re-created claim says %v", err)
 	}
 
 	stop()

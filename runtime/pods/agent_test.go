@@ -139,7 +139,7 @@ func TestCrashLoopBacksOff(t *testing.T) {
 		sec := time.Second
 		want := []time.Duration{1 * sec, 11 * sec, 21 * sec, 41 * sec, 81 * sec, 161 * sec, 301 * sec, 301 * sec, 301 * sec,
 			11 * time.Minute, 11 * sec}
-		// The tenth ran for longer than the reset: it was restarted at once and the series began anew.
+		// The tenth ran for longer than the reset: it was restarted at once and the series began again.
 		if len(gaps) < len(want) || !near(gaps[:len(want)], want) {
 			t.Errorf("gaps between starts %v, want %v", gaps, want)
 		}

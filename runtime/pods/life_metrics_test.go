@@ -117,9 +117,9 @@ func TestAnotherImageStartsAtOnce(t *testing.T) {
 		r.agent.Set([]*corev1.Pod{pod})
 		after(2 * time.Minute)
 		before := containerStatus(t, r.cluster.status(pod), "main")
-		mended := pod.DeepCopy()
-		mended.Spec.Containers[0].Image += "-mended"
-		r.agent.Upsert(mended)
+		fixed := pod.DeepCopy()
+		fixed.Spec.Containers[0].Image += "-fixed"
+		r.agent.Upsert(fixed)
 		after(3 * time.Second)
 		if c := containerStatus(t, r.cluster.status(pod), "main"); before.State.Waiting == nil || c.RestartCount != before.RestartCount+1 {
 			t.Errorf("%d restarts in %+v, then %d in %+v", before.RestartCount, before.State, c.RestartCount, c.State)

@@ -418,7 +418,7 @@ func TestUnusedVolumesAreNotMade(t *testing.T) {
 	}
 }
 
-// Whoever makes a claim's volume waits for a pod, not for a container that mounts it.
+// A claim's provisioner waits for a pod, not for a container that mounts it.
 func TestAnUnusedClaimGetsItsVolume(t *testing.T) {
 	waiting := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", UID: "claim"}}
 	m := newManager(t, &world{claims: map[string]*corev1.PersistentVolumeClaim{"data": waiting}})

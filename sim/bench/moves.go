@@ -141,7 +141,7 @@ func (m *mover) kill(ctx context.Context, ledger *lab.Ledger, host *lab.Peer) (t
 	if err != nil {
 		return 0, err
 	}
-	if err := errors.Join(m.Mend(host), host.Boot(ctx)); err != nil {
+	if err := errors.Join(m.Reconnect(host), host.Boot(ctx)); err != nil {
 		return 0, err
 	}
 	return took, awaitVoters(ctx, m.Lab)

@@ -327,8 +327,8 @@ func (l *Lab) Cut(peer *Peer) error {
 	return errors.Join(l.underlay.cut(peer.Host), peer.Kill())
 }
 
-// Mend reconnects a peer after Cut. Start then brings the peer back, as when power returns.
-func (l *Lab) Mend(peer *Peer) error { return l.underlay.reconnect(peer.Host) }
+// Reconnect undoes Cut. Start then brings the peer back, as when power returns.
+func (l *Lab) Reconnect(peer *Peer) error { return l.underlay.reconnect(peer.Host) }
 
 // Move gives a stopped peer another underlay address. n (0, 1, …) selects it from the addresses beyond those of the peers and the
 // client.

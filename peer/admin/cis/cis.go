@@ -177,7 +177,7 @@ func closed(most fs.FileMode, names ...string) func(context.Context, *Facts) Res
 func knock(ctx context.Context, f *Facts, config *tls.Config) (*tls.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	config.InsecureSkipVerify = true // whoever answers is looked at, not believed
+	config.InsecureSkipVerify = true // the check inspects the server, and does not trust it
 	conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", f.Address)
 	if err != nil {
 		return nil, err

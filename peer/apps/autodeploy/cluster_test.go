@@ -174,7 +174,7 @@ spec:
 		two.applies()
 		is("good", "")
 	})
-	t.Run("a host that begins anew takes nothing away", func(t *testing.T) {
+	t.Run("a host that starts afresh removes nothing", func(t *testing.T) {
 		one.write("data.yaml", says("data", "precious"))
 		one.applies()
 		one.reconciler = begun(t.TempDir(), "one", "second", cluster)

@@ -182,12 +182,12 @@ func TestOnlyTheAssignedMembersAreSettled(t *testing.T) {
 
 // TestFormerMemberDoesNotShortenTheGrace: a host that was wiped and has joined again under its name appears twice in gossip, for a day.
 func TestFormerMemberDoesNotShortenTheGrace(t *testing.T) {
-	former, living := membership.Member{Name: "anew", Status: membership.Failed}, membership.Member{Name: "anew", Status: membership.Alive}
+	former, living := membership.Member{Name: "rejoined", Status: membership.Failed}, membership.Member{Name: "rejoined", Status: membership.Alive}
 	gone := membership.Member{Name: "gone", Status: membership.Failed}
 	demoted, view := membership.Member{Name: "demoted", Status: membership.Failed}, placement.NewView()
 	view.Upsert(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "demoted", Labels: map[string]string{guest.Label: "true"}}})
 	for _, members := range []gossip{{former, gone, living, demoted}, {demoted, living, gone, former}} {
-		if failed := (&Leader{Members: members, view: view}).failed(); failed["anew"] || failed["demoted"] || !failed["gone"] {
+		if failed := (&Leader{Members: members, view: view}).failed(); failed["rejoined"] || failed["demoted"] || !failed["gone"] {
 			t.Errorf("given up: %v", failed)
 		}
 	}

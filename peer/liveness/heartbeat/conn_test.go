@@ -139,7 +139,7 @@ func (l *leader) leaderConn() *leaderConn {
 	return &leaderConn{link: l, older: noderpc.NewClient(l.Dial).Conn()}
 }
 
-// TestALeaseTakesOneConnection: a peer asks for as long as it lives, so nothing may be made anew for each question. A refusal ends nothing.
+// TestALeaseTakesOneConnection: a peer renews for as long as it runs, so its requests must share a connection. A refusal does not close it.
 func TestALeaseTakesOneConnection(t *testing.T) {
 	l := newLeader(t, Service)
 	to := l.leaderConn()
@@ -182,7 +182,7 @@ func TestABrokenConnectionIsReplaced(t *testing.T) {
 	}
 }
 
-// TestASlowLeaderIsSparedHandshakes, and its late answers renew nothing. One whose host is cut off is dialed anew.
+// TestASlowLeaderIsSparedHandshakes, and its late answers renew nothing. One whose host is cut off is dialed again.
 func TestASlowLeaderIsSparedHandshakes(t *testing.T) {
 	l := newLeader(t, Service)
 	to := l.leaderConn()

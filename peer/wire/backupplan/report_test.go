@@ -88,7 +88,7 @@ func TestChainContinues(t *testing.T) {
 		"another key":      func(_ *Chain, s *Settings, _ map[string]Stored) { s.For = "other" },
 		"another location": func(_ *Chain, s *Settings, _ map[string]Stored) { s.To = "/c" },
 		"a missing file":   func(_ *Chain, _ *Settings, listed map[string]Stored) { delete(listed, "full") },
-		"a file written anew": func(_ *Chain, _ *Settings, listed map[string]Stored) {
+		"a rewritten file": func(_ *Chain, _ *Settings, listed map[string]Stored) {
 			listed["full"] = Stored{Name: "full", Size: 100}
 		},
 		"a week later":     func(c *Chain, _ *Settings, _ map[string]Stored) { c.Began = now.Add(-maxChainAge) },

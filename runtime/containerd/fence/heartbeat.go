@@ -47,7 +47,7 @@ func (h *Heartbeat) exchange(text []byte) error {
 	return nil
 }
 
-// begin makes both files, also where somebody has taken one away. Without the second, the next renewal begins anew.
+// begin creates both files, also if another process has removed one. If the spare file fails, the next renewal calls begin again.
 func (h *Heartbeat) begin(text []byte) error {
 	h.Close()
 	path := h.Dir.heartbeat()

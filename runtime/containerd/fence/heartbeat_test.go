@@ -12,7 +12,7 @@ import (
 	"shoal/internal/boottime"
 )
 
-// TestHeartbeatsAreWhole: whoever reads while renewals follow each other finds one of them, also after somebody has replaced or removed a file.
+// TestHeartbeatsAreWhole: a reader during renewals finds one of them, also after another process has replaced or removed a file.
 func TestHeartbeatsAreWhole(t *testing.T) {
 	dir := Dir(t.TempDir())
 	h := Heartbeat{Dir: dir}

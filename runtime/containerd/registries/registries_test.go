@@ -248,7 +248,7 @@ func TestAnEditHoldsAtOnceAndForItsRegistryAlone(t *testing.T) {
 	plain := serve(t, false, nil)
 	root := dir(t, map[string]string{"registry.test/hosts.toml": "server"})
 	if err := resolve(t, Dirs{root}, "registry.test"); err == nil {
-		t.Error("a broken file is passed over")
+		t.Error("a broken file is ignored")
 	}
 	if err := resolve(t, Dirs{root}, plain.host); err != nil {
 		t.Errorf("another registry: %v", err)

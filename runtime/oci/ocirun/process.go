@@ -57,7 +57,7 @@ func (o *processIO) launch(container *libcontainer.Container, spec *specs.Proces
 		return process, nil
 	}
 	if err := writePid(o.pidFile, process); err != nil {
-		// Whoever asked for the file cannot find the process without it.
+		// Without the pid file, the caller cannot find the process.
 		_ = process.Signal(unix.SIGKILL)
 		_, _ = process.Wait()
 		return nil, fmt.Errorf("pid file: %w", err)

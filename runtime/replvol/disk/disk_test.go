@@ -207,7 +207,7 @@ func TestALostIndexCostsNoBlock(t *testing.T) {
 	inSync = true
 	theirs = whole
 	if at(t, d, 1, 3) != 7 {
-		t.Error("the sum is not mended")
+		t.Error("the checksum is not repaired")
 	}
 }
 

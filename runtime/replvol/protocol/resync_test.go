@@ -155,7 +155,7 @@ func TestMinInSyncPausesWrites(t *testing.T) {
 		w.sleep(10 * ms)
 		w.write(a, 2)
 		w.sleep(time.Minute)
-		w.expect(a.attachment.busy() && a.disk.image[2] == 0, "a write is carried out on one replica")
+		w.expect(a.attachment.busy() && a.disk.image[2] == 0, "a write is applied on one replica")
 		r = *w.record()
 		r.MinInSync = 1
 		w.writeRecord(r)

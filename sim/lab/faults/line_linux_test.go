@@ -28,7 +28,7 @@ func TestDisturbedLines(t *testing.T) {
 		{what: "a good line"},
 		{what: "a bad one", line: Line{Delay: 2 * time.Millisecond, Jitter: 20 * time.Millisecond, Duplicate: 0.2, Loss: 0.1}, late: true, twice: true, lost: true},
 		{what: "another right after it", line: Line{Jitter: 5 * time.Millisecond}, late: true},
-		{what: "mended"},
+		{what: "repaired"},
 	} {
 		if err := injector.SetLine(b, step.line); err != nil {
 			t.Fatal(err)

@@ -19,7 +19,7 @@ func CutPower(l *lab.Lab, peer *lab.Peer) error { return errors.Join(l.Cut(peer)
 // GivePower undoes CutPower, so that the peer can be started.
 func GivePower(l *lab.Lab, peer *lab.Peer) error {
 	state := containerd.StateDir(peer.Dir)
-	return errors.Join(lab.UnmountBelow(state), os.RemoveAll(state), RepairDisk(peer), l.Mend(peer))
+	return errors.Join(lab.UnmountBelow(state), os.RemoveAll(state), RepairDisk(peer), l.Reconnect(peer))
 }
 
 // Image returns the image file of a host's replica of a volume, or "" if it has none.

@@ -17,7 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-var update = flag.Bool("update", false, "pack the definitions of the module anew")
+var update = flag.Bool("update", false, "pack the definitions of the module again")
 
 // The CRDs must be those of the Gateway API module that the binary is built with.
 func TestDefinitionsAreTheModules(t *testing.T) {
