@@ -28,11 +28,15 @@ const (
 // hosts is the number of hosts that the user asked for, or the default.
 func (s *session) hosts(full, quick int) int { return cmp.Or(s.cfg.Hosts, s.times(full, quick)) }
 
-// measureFanOut measures the traffic to a full peer. The measured peer joins last, so that it holds no replica if there are more than 27
-// peers.
+// measureFanOut measures the traffic to a full peer. A replica also receives every write of its shard, so the result depends on the
+// replicas that the peer holds.
 func measureFanOut(ctx context.Context, s *session) ([]Row, error) {
 	l, err := s.openNew(ctx, lab.Config{Peers: 3, Underlay: lab.LargeUnderlay})
 	if err != nil {
+		return nil, err
+	}
+	// A hollow peer has no tunnel, but reports that it is healthy. A real peer that probes only hollow peers would be fenced for a dead tunnel.
+	if _, err := l.Peers[0].Command(ctx, "set", "avoid-unhealthy-nodes", "off"); err != nil {
 		return nil, err
 	}
 	size := s.hosts(47, 8)
@@ -42,6 +46,17 @@ func measureFanOut(ctx context.Context, s *session) ([]Row, error) {
 	if err := errors.Join(addHosts(ctx, l, 1), s.rest(ctx)); err != nil {
 		return nil, err
 	}
+	status, err := l.Peers[3].Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var held []uint64
+	for _, shard := range status.Shards {
+		if shard.Local {
+			held = append(held, shard.Shard)
+		}
+	}
+	fmt.Fprintf(s.out, "  the measured peer holds replicas of the shards %v\n", held)
 	among := fmt.Sprintf("among %d hollow full peers", size)
 	rows, err := s.fanOut(ctx, l, l.Peers[3], "a full peer "+among)
 	if err != nil {
@@ -174,10 +189,26 @@ func (s *session) killMetaLeader(ctx context.Context, l *lab.Lab, what string, a
 		return nil, err
 	}
 	lost := slices.DeleteFunc(lostSince(nodes.Items, begun), func(name string) bool { return name == victim.Name })
+	for _, node := range nodes.Items {
+		if slices.Contains(lost, node.Name) {
+			fmt.Fprintf(s.out, "  %s\n", describeLost(node, begun))
+		}
+	}
 	return []Row{
 		{What: "a full peer is killed " + what, Unit: "s", Measured: seconds([]time.Duration{took}), Aim: Aim{Most: 30}},
 		countRow("  live nodes lost", len(lost)),
 	}, nil
+}
+
+// describeLost reports the last change of a node's Ready condition, relative to the time of the kill.
+func describeLost(node corev1.Node, killed time.Time) string {
+	for _, c := range node.Status.Conditions {
+		if c.Type == corev1.NodeReady {
+			after := c.LastTransitionTime.Sub(killed.Truncate(time.Second))
+			return fmt.Sprintf("%s was lost: Ready became %s %s after the kill (%s: %s)", node.Name, c.Status, after, c.Reason, c.Message)
+		}
+	}
+	return node.Name + " has no Ready condition"
 }
 
 // countRow is a row for something that should never happen.
