@@ -169,7 +169,8 @@ const roundObjects = 5000
 
 func (c comparison) requests(ctx context.Context) ([]Row, error) {
 	span := time.Duration(c.times(5, 3)) * time.Second
-	for round := range c.times(3, 1) {
+	// A round has one list, and some lists take twice as long as the others. The median of three rounds would be either value.
+	for round := range c.times(9, 1) {
 		err := c.inTurns(fmt.Sprintf("create %d ConfigMaps, list them, get them for %s", roundObjects, span), func(side *contender) error {
 			return side.requestRound(ctx, fmt.Sprintf("bench-%d", round), span)
 		})
