@@ -49,6 +49,10 @@ func measurePipes(ctx context.Context, s *session) (rows []Row, err error) {
 	if run := runUp(ctx, l.Peers[0], dir); run.err != nil {
 		return nil, run.err
 	}
+	// A new meta leader may keep its whole garbage budget for 30 s (gctune.ExpectBurst), and any transfer would fill that budget.
+	if err := s.rest(ctx); err != nil {
+		return nil, err
+	}
 	const head = "/usr/bin/head"
 	large := int64(s.times(2048, 256)) << 20
 	compose := []string{"compose", "-n", deployNamespace, "-f", dir}
