@@ -65,12 +65,12 @@ func TestCompletion(t *testing.T) {
 			word, _, _ := strings.Cut(strings.TrimSpace(line), "\t")
 			offered = append(offered, word)
 		}
-		for _, want := range strings.Fields(test.want) {
+		for want := range strings.FieldsSeq(test.want) {
 			if !slices.Contains(offered, want) {
 				t.Errorf("peer %s: no %s in %q", test.line, want, offered)
 			}
 		}
-		for _, not := range strings.Fields(test.not) {
+		for not := range strings.FieldsSeq(test.not) {
 			if slices.Contains(offered, not) {
 				t.Errorf("peer %s: offers %s", test.line, not)
 			}

@@ -113,8 +113,7 @@ func readYAML(text []byte) ([]entry, error) {
 func readTOML(text []byte) ([]entry, error) {
 	values := map[string]any{}
 	if err := toml.Unmarshal(text, &values); err != nil {
-		var decode *toml.DecodeError
-		if errors.As(err, &decode) {
+		if decode, ok := errors.AsType[*toml.DecodeError](err); ok {
 			row, _ := decode.Position()
 			return nil, fmt.Errorf("line %d: %w", row, err)
 		}

@@ -98,11 +98,11 @@ func trio(t *testing.T, change func(*consensus.Config)) (*consensustest.Network,
 		})
 	}
 	consensustest.Found(t, hosts["a"])
-	for shard := uint64(0); shard < 2; shard++ {
+	for shard := range uint64(2) {
 		place(t, hosts["a"], shard, voters("a", "b", "c")...)
 	}
 	for _, h := range hosts {
-		for shard := uint64(0); shard < 2; shard++ {
+		for shard := range uint64(2) {
 			settled(t, h, shard, voters("a", "b", "c")...)
 		}
 	}

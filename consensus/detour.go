@@ -62,8 +62,7 @@ func (r *replica) passedOver() bool {
 
 // noteAnswer records the outcome of an attempt that needed a quorum.
 func (r *replica) noteAnswer(begun time.Time, err error) {
-	var again *tryAgain
-	if errors.As(err, &again) {
+	if _, ok := errors.AsType[*tryAgain](err); ok {
 		r.detour.begin(r.raft.cfg.Elapsed(), time.Since(begun), r.raft.leaders.term(r.shard))
 	} else {
 		r.detour.end()

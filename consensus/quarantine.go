@@ -46,8 +46,7 @@ func (s *replicas) fail(f fault.Fault) {
 
 // logFailed handles an error of the log store. Corruption of one replica's log stops that replica, and any other error stops the host.
 func (s *replicas) logFailed(err error) {
-	var damage *logstore.DamageError
-	if errors.As(err, &damage) {
+	if damage, ok := errors.AsType[*logstore.DamageError](err); ok {
 		s.contain(fault.Fault{Shard: damage.Shard, Replica: damage.Replica, Kind: fault.Damage, What: damage.Error()})
 		return
 	}

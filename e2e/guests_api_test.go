@@ -22,7 +22,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
-	"k8s.io/utils/ptr"
 
 	"shoal/internal/httpproxy"
 	"shoal/internal/rules/guest"
@@ -196,7 +195,7 @@ func (g *guestLab) captureNoService(t *testing.T) {
 		_, err := core.Pods(namespace).Create(ctx, &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{
 				Name: "mirror", Labels: map[string]string{"app": "private"}, Annotations: map[string]string{corev1.MirrorPodAnnotationKey: "hash"},
-				OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID, Controller: ptr.To(true)}},
+				OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID, Controller: new(true)}},
 			},
 			Spec: corev1.PodSpec{NodeName: node.Name, Containers: []corev1.Container{{Name: "main", Image: testImage}}},
 		}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})

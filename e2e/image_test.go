@@ -63,7 +63,7 @@ func newTestImage(e2e string) (v1.Image, error) {
 			return nil, err
 		}
 	}
-	for _, applet := range strings.Fields(string(applets)) {
+	for applet := range strings.FieldsSeq(string(applets)) {
 		if applet == "busybox" {
 			continue
 		}

@@ -9,7 +9,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 )
 
 // fullNodes and fullPods build a cluster of n nodes whose pods belong to ReplicaSets of 50.
@@ -31,8 +30,10 @@ func fullPods(n, nodes int) []*corev1.Pod {
 		set := fmt.Sprint("app-", i/50)
 		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{
 			Namespace: fmt.Sprint("team-", i/50%100), Name: fmt.Sprint(set, "-", i%50), UID: types.UID(fmt.Sprint("uid-", i)),
-			Labels:          map[string]string{"app": set, "pod-template-hash": "5d4f8c7b9"},
-			OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: KindReplicaSet, Name: set, UID: types.UID(set), Controller: ptr.To(true)}},
+			Labels: map[string]string{"app": set, "pod-template-hash": "5d4f8c7b9"},
+			OwnerReferences: []metav1.OwnerReference{{
+				APIVersion: "apps/v1", Kind: KindReplicaSet, Name: set, UID: types.UID(set), Controller: new(true),
+			}},
 		}}
 		p.Spec.NodeName = fmt.Sprint("node-", i%nodes)
 		p.Spec.Containers = []corev1.Container{{Name: "c", Image: "app:1", Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{

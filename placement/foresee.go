@@ -5,7 +5,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 )
 
 // Foresee applies the API's pod defaults that matter for scheduling to a pod that is planned from a template: requests from limits, host
@@ -42,14 +41,14 @@ func requestLimits(r *corev1.ResourceRequirements) {
 func (v *View) priorityOf(class string) *int32 {
 	if class != "" {
 		if c, ok := v.PriorityClasses.Get("", class); ok {
-			return ptr.To(c.Value)
+			return new(c.Value)
 		}
 		return nil
 	}
 	var lowest *int32
 	for _, c := range v.PriorityClasses.byKey {
 		if c.GlobalDefault && (lowest == nil || c.Value < *lowest) {
-			lowest = ptr.To(c.Value)
+			lowest = new(c.Value)
 		}
 	}
 	return lowest

@@ -13,7 +13,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 )
 
@@ -43,7 +42,7 @@ func genPod(t *rapid.T) *corev1.Pod {
 		p.Spec.Volumes = []corev1.Volume{{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "c"}}}}
 	}
 	if rapid.Bool().Draw(t, "owned") {
-		p.OwnerReferences = []metav1.OwnerReference{{Kind: KindReplicaSet, Name: "web-1", UID: "rs", Controller: ptr.To(true)}}
+		p.OwnerReferences = []metav1.OwnerReference{{Kind: KindReplicaSet, Name: "web-1", UID: "rs", Controller: new(true)}}
 	}
 	return p
 }
@@ -223,7 +222,7 @@ func TestDirty(t *testing.T) {
 	d := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "d"}}
 	rs := &appsv1.ReplicaSet{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web-1", UID: "rs"}}
 	rs.Spec.Selector = &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}
-	rs.OwnerReferences = []metav1.OwnerReference{{Kind: KindDeployment, Name: "web", UID: "d", Controller: ptr.To(true)}}
+	rs.OwnerReferences = []metav1.OwnerReference{{Kind: KindDeployment, Name: "web", UID: "d", Controller: new(true)}}
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "front"}}
 	svc.Spec.Selector = map[string]string{"app": "web"}
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n0"}}
@@ -235,7 +234,7 @@ func TestDirty(t *testing.T) {
 	}
 	v.TakeDirty()
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "p", Labels: map[string]string{"app": "web"}}}
-	pod.OwnerReferences = []metav1.OwnerReference{{Kind: KindReplicaSet, Name: "web-1", UID: "rs", Controller: ptr.To(true)}}
+	pod.OwnerReferences = []metav1.OwnerReference{{Kind: KindReplicaSet, Name: "web-1", UID: "rs", Controller: new(true)}}
 	bound := pod.DeepCopy()
 	bound.Spec.NodeName = "n0"
 	orphan := pod.DeepCopy()

@@ -77,7 +77,7 @@ func quantity(of corev1.ResourceList, name corev1.ResourceName) string {
 // Wrap splits a text at white space into lines of at most the given number of bytes. A longer word gets a line of its own.
 func Wrap(text string, most int) []string {
 	var lines []string
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		if n := len(lines); n > 0 && len(lines[n-1])+1+len(word) <= most {
 			lines[n-1] += " " + word
 			continue

@@ -7,7 +7,6 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/utils/ptr"
 
 	"shoal/internal/moment"
 	"shoal/sim/model"
@@ -30,10 +29,10 @@ const (
 func (p *parser) parseJob(r *reader) {
 	w := model.Workload{Name: p.workloadName(r), Job: &model.Job{}}
 	r.keyword("completions")
-	w.Job.Spec.Completions = ptr.To(int32(r.number(1, maxJobPods)))
+	w.Job.Spec.Completions = new(int32(r.number(1, maxJobPods)))
 	r.keyword("parallelism")
 	w.Replicas = r.number(1, maxJobPods)
-	w.Job.Spec.Parallelism = ptr.To(int32(w.Replicas))
+	w.Job.Spec.Parallelism = new(int32(w.Replicas))
 	r.keyword("runs")
 	w.Job.Runs = r.duration(time.Millisecond)
 	if r.optional("fails") {
@@ -46,21 +45,21 @@ func (p *parser) parseJob(r *reader) {
 // defaultJob applies the API's defaults to a Job.
 func defaultJob(spec *batchv1.JobSpec) {
 	if spec.Parallelism == nil {
-		spec.Parallelism = ptr.To[int32](1)
+		spec.Parallelism = new(int32(1))
 	}
 	if spec.Completions == nil && *spec.Parallelism == 1 {
-		spec.Completions = ptr.To[int32](1)
+		spec.Completions = new(int32(1))
 	}
 	if spec.CompletionMode == nil {
-		spec.CompletionMode = ptr.To(batchv1.NonIndexedCompletion)
+		spec.CompletionMode = new(batchv1.NonIndexedCompletion)
 	}
 	if spec.BackoffLimit == nil {
-		spec.BackoffLimit = ptr.To[int32](defaultBackoffLimit)
+		spec.BackoffLimit = new(int32(defaultBackoffLimit))
 	}
 	if spec.PodReplacementPolicy == nil {
-		spec.PodReplacementPolicy = ptr.To(batchv1.TerminatingOrFailed)
+		spec.PodReplacementPolicy = new(batchv1.TerminatingOrFailed)
 	}
-	spec.Suspend = ptr.To(false)
+	spec.Suspend = new(false)
 }
 
 // jobOf converts a Job to a workload. It drops the TTL, so a finished Job is kept.
@@ -90,7 +89,7 @@ func jobOf(j *batchv1.Job) (model.Workload, error) {
 	case spec.CompletionMode != nil && *spec.CompletionMode != batchv1.IndexedCompletion && *spec.CompletionMode != batchv1.NonIndexedCompletion:
 		return w, wrong("spec.completionMode", strconv.Quote(string(*spec.CompletionMode)), "Indexed or NonIndexed")
 	case spec.BackoffLimit == nil && spec.BackoffLimitPerIndex != nil:
-		spec.BackoffLimit = ptr.To[int32](1<<31 - 1)
+		spec.BackoffLimit = new(int32(1<<31 - 1))
 	}
 	for field, n := range map[string]*int32{"parallelism": spec.Parallelism, "completions": spec.Completions} {
 		if n != nil && (*n < 1 || *n > maxJobPods) {

@@ -232,7 +232,7 @@ func checkBudget(b *policyv1.PodDisruptionBudget) error {
 		return fmt.Errorf("%s: %w", b.Name, err)
 	}
 	for _, bound := range []*intstr.IntOrString{b.Spec.MinAvailable, b.Spec.MaxUnavailable} {
-		if n, err := intstr.GetScaledValueFromIntOrPercent(ptr.To(ptr.Deref(bound, intstr.FromInt32(0))), 100, true); err != nil || n < 0 {
+		if n, err := intstr.GetScaledValueFromIntOrPercent(new(ptr.Deref(bound, intstr.FromInt32(0))), 100, true); err != nil || n < 0 {
 			return fmt.Errorf("%s: %s is neither a number of pods nor a share of them like 25%%", b.Name, bound)
 		}
 	}
@@ -257,7 +257,7 @@ func workloadOf(meta *metav1.ObjectMeta, replicas *int32, template *corev1.PodTe
 	spec.Volumes = nil
 	spec.RestartPolicy, spec.SchedulerName = corev1.RestartPolicyAlways, corev1.DefaultSchedulerName
 	if spec.TerminationGracePeriodSeconds == nil {
-		spec.TerminationGracePeriodSeconds = ptr.To[int64](defaultPodGrace)
+		spec.TerminationGracePeriodSeconds = new(int64(defaultPodGrace))
 	}
 	for _, containers := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
 		for i := range containers {

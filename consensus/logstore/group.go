@@ -282,8 +282,7 @@ func (g *group) appendCheckpoint(b []byte) []byte {
 
 // cause returns an error's message without the replica that a *DamageError names.
 func cause(err error) string {
-	var about *DamageError
-	if errors.As(err, &about) {
+	if about, ok := errors.AsType[*DamageError](err); ok {
 		err = about.Cause
 	}
 	return err.Error()

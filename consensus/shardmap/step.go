@@ -2,7 +2,6 @@ package shardmap
 
 import (
 	"slices"
-	"sort"
 )
 
 // Members is a raft group's actual membership.
@@ -157,7 +156,7 @@ func sortedIDs(sets ...map[uint64]string) []uint64 {
 		for id := range set {
 			ids = append(ids, id)
 		}
-		sort.Slice(ids, func(i, j int) bool { return ids[i] < ids[j] })
+		slices.Sort(ids)
 		all = append(all, ids...)
 	}
 	return all

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -40,9 +41,7 @@ func (o *options) recipes() []recipe {
 	pause := "pause:3.10.2"
 	agnhost := func(more map[string]string) map[string]string {
 		files := map[string]string{"agnhost": tool("agnhost"), "localhost.crt": source("agnhost/porter/localhost.crt"), "localhost.key": source("agnhost/porter/localhost.key")}
-		for path, file := range more {
-			files[path] = file
-		}
+		maps.Copy(files, more)
 		return files
 	}
 	entry := func(cmd ...string) v1.Config {
@@ -218,7 +217,7 @@ func (l *layer) userland() error {
 	if err := l.copy("bin/busybox", busybox); err != nil {
 		return err
 	}
-	for _, applet := range strings.Fields(string(applets)) {
+	for applet := range strings.FieldsSeq(string(applets)) {
 		if own[applet] {
 			continue
 		}

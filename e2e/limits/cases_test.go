@@ -13,7 +13,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/composepod"
@@ -225,7 +224,7 @@ func deployment(all map[string]string) *appsv1.Deployment {
 	return &appsv1.Deployment{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", UID: "uid", Annotations: all},
 		Spec: appsv1.DeploymentSpec{
-			Replicas: ptr.To[int32](1), Selector: &metav1.LabelSelector{MatchLabels: labels},
+			Replicas: new(int32(1)), Selector: &metav1.LabelSelector{MatchLabels: labels},
 			Strategy: appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType},
 			Template: corev1.PodTemplateSpec{
 				ObjectMeta: metav1.ObjectMeta{Labels: labels, Annotations: all},
@@ -281,10 +280,10 @@ func planDeployment(all map[string]string) {
 				Annotations:     map[string]string{"deployment.kubernetes.io/revision": "1"},
 				OwnerReferences: []metav1.OwnerReference{*metav1.NewControllerRef(d, appsv1.SchemeGroupVersion.WithKind("Deployment"))},
 			},
-			Spec: appsv1.ReplicaSetSpec{Replicas: ptr.To[int32](0), Selector: d.Spec.Selector, Template: *d.Spec.Template.DeepCopy()},
+			Spec: appsv1.ReplicaSetSpec{Replicas: new(int32(0)), Selector: d.Spec.Selector, Template: *d.Spec.Template.DeepCopy()},
 		}
 		maps.Copy(set.Annotations, own)
-		set.Spec.Template.Spec.Priority = map[int]*int32{1: ptr.To[int32](1)}[i]
+		set.Spec.Template.Spec.Priority = map[int]*int32{1: new(int32(1))}[i]
 		view.Upsert(set)
 	}
 	workload.PlanDeployment(view, d, time.Unix(0, 0))

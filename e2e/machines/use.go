@@ -159,10 +159,7 @@ func (m *machines) firewall(ctx context.Context) error {
 	}
 	answers, opened := make([]string, len(m.hosts)), make([]string, len(m.hosts))
 	err = m.each(func(h *host) error {
-		i := slices.IndexFunc(pods.Items, func(pod corev1.Pod) bool { return pod.Spec.NodeName != h.name() })
-		if i < 0 {
-			i = 0
-		}
+		i := max(slices.IndexFunc(pods.Items, func(pod corev1.Pod) bool { return pod.Spec.NodeName != h.name() }), 0)
 		said, err := h.run(ctx, fmt.Sprintf(flushed, pods.Items[i].Status.PodIP, address))
 		if err != nil {
 			return err

@@ -39,8 +39,8 @@ func shift(v reflect.Value, by time.Duration) {
 			}
 			return
 		}
-		for i := range v.NumField() {
-			shift(v.Field(i), by)
+		for _, field := range v.Fields() {
+			shift(field, by)
 		}
 	}
 }

@@ -81,7 +81,7 @@ func (c *Chain) writeResult(uid, version string, link Link) error {
 	}
 	for _, address := range link.Addresses {
 		alone := net.IPNet{IP: address.AsSlice(), Mask: net.CIDRMask(address.BitLen(), address.BitLen())}
-		result.IPs = append(result.IPs, &current.IPConfig{Interface: current.Int(1), Address: alone})
+		result.IPs = append(result.IPs, &current.IPConfig{Interface: new(1), Address: alone})
 	}
 	converted, err := result.GetAsVersion(version)
 	if err != nil {

@@ -52,7 +52,7 @@ func TestExtraNames(t *testing.T) {
 		"example.com": "NXDOMAIN", // at "no data", musl would stop searching and never ask for the public name
 	})
 
-	pod := discoveryv1.Endpoint{Addresses: []string{"10.32.7.2"}, Hostname: pointer("db-0")}
+	pod := discoveryv1.Endpoint{Addresses: []string{"10.32.7.2"}, Hostname: new("db-0")}
 	after(services.Batch{Services: []*corev1.Service{named("cache", "10.96.0.3", ""), named("db", corev1.ClusterIPNone, "pods")}},
 		map[string]string{"cache": "10.96.0.3", "db-0.db": "NXDOMAIN", "pods": ""})
 	after(services.Batch{Slices: []*discoveryv1.EndpointSlice{slice("db", pod)}}, map[string]string{"db-0.db": "10.32.7.2", "pods": "10.32.7.2"})

@@ -16,8 +16,6 @@ import (
 	"shoal/mesh/services"
 )
 
-func pointer[T any](v T) *T { return &v }
-
 func service(name string, change func(*corev1.ServiceSpec)) *corev1.Service {
 	s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}}
 	s.Spec = corev1.ServiceSpec{
@@ -40,7 +38,7 @@ func slice(service string, endpoints ...discoveryv1.Endpoint) *discoveryv1.Endpo
 			Namespace: "default", Name: service + "-x", Labels: map[string]string{discoveryv1.LabelServiceName: service},
 		},
 		AddressType: discoveryv1.AddressTypeIPv4, Endpoints: endpoints,
-		Ports: []discoveryv1.EndpointPort{{Name: pointer("http"), Port: pointer(int32(8080)), Protocol: pointer(corev1.ProtocolTCP)}},
+		Ports: []discoveryv1.EndpointPort{{Name: new("http"), Port: new(int32(8080)), Protocol: new(corev1.ProtocolTCP)}},
 	}
 }
 
@@ -49,10 +47,10 @@ const testDomain = "cluster.local."
 // zoneOf holds a Service of every kind.
 func zoneOf(t *testing.T) *Zone {
 	t.Helper()
-	ready := discoveryv1.Endpoint{Addresses: []string{"10.32.7.2"}, Hostname: pointer("db-0")}
+	ready := discoveryv1.Endpoint{Addresses: []string{"10.32.7.2"}, Hostname: new("db-0")}
 	unready := discoveryv1.Endpoint{
-		Addresses: []string{"10.32.7.3"}, Hostname: pointer("db-1"),
-		Conditions: discoveryv1.EndpointConditions{Ready: pointer(false)},
+		Addresses: []string{"10.32.7.3"}, Hostname: new("db-1"),
+		Conditions: discoveryv1.EndpointConditions{Ready: new(false)},
 	}
 	nameless := discoveryv1.Endpoint{Addresses: []string{"10.32.8.4"}}
 	index := services.NewIndex()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptrace"
@@ -230,9 +231,7 @@ func (o *outgoing) Informational(response *http.Response) {
 	take(header, response)
 	o.w.WriteHeader(response.StatusCode)
 	clear(header)
-	for name, values := range before {
-		header[name] = values
-	}
+	maps.Copy(header, before)
 }
 
 // traceEarly makes an http.Transport relay informational responses until stop is called. The transport may read one after RoundTrip has failed.

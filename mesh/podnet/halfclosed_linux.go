@@ -33,7 +33,7 @@ func installHalfClosedTimeout(conn *nftables.Conn, families ...nft.Family) error
 		for hook, at := range map[string]*nftables.ChainHook{"from-elsewhere": nftables.ChainHookPrerouting, "from-here": nftables.ChainHookOutput} {
 			chain := conn.AddChain(&nftables.Chain{
 				Table: table, Name: hook, Type: nftables.ChainTypeNAT, Hooknum: at,
-				Priority: nftables.ChainPriorityRef(*nftables.ChainPriorityNATDest - 1),
+				Priority: new(*nftables.ChainPriorityNATDest - 1),
 			})
 			conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: []expr.Any{
 				&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},

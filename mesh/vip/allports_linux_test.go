@@ -87,7 +87,7 @@ func TestAllPortsInMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	web := service(func(s *corev1.ServiceSpec) {
-		s.InternalTrafficPolicy = pointer(corev1.ServiceInternalTrafficPolicyLocal)
+		s.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyLocal)
 	})
 	web.Annotations = map[string]string{annotations.AllPorts: "true"}
 	endpoints := slice(endpoint("10.32.7.2", "n1", nil), endpoint("10.32.8.2", "n2", nil))

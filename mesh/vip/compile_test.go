@@ -25,8 +25,6 @@ func testNode() Node {
 	}
 }
 
-func pointer[T any](v T) *T { return &v }
-
 // service returns a Service with one port, 80 → 8080/TCP, at 10.96.0.10.
 func service(change func(*corev1.ServiceSpec)) *corev1.Service {
 	s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}}
@@ -46,7 +44,7 @@ func slice(endpoints ...discoveryv1.Endpoint) *discoveryv1.EndpointSlice {
 			Namespace: "default", Name: "web-x", Labels: map[string]string{discoveryv1.LabelServiceName: "web"},
 		},
 		AddressType: discoveryv1.AddressTypeIPv4,
-		Ports:       []discoveryv1.EndpointPort{{Name: pointer("http"), Port: pointer(int32(8080)), Protocol: pointer(corev1.ProtocolTCP)}},
+		Ports:       []discoveryv1.EndpointPort{{Name: new("http"), Port: new(int32(8080)), Protocol: new(corev1.ProtocolTCP)}},
 		Endpoints:   endpoints,
 	}
 }
@@ -59,10 +57,10 @@ func endpoint(addr, node string, change func(*discoveryv1.Endpoint)) discoveryv1
 	return e
 }
 
-func unready(e *discoveryv1.Endpoint) { e.Conditions.Ready = pointer(false) }
+func unready(e *discoveryv1.Endpoint) { e.Conditions.Ready = new(false) }
 
 func terminating(e *discoveryv1.Endpoint) {
-	e.Conditions = discoveryv1.EndpointConditions{Ready: pointer(false), Serving: pointer(true), Terminating: pointer(true)}
+	e.Conditions = discoveryv1.EndpointConditions{Ready: new(false), Serving: new(true), Terminating: new(true)}
 }
 
 func hinted(zones ...string) func(*discoveryv1.Endpoint) {
@@ -123,7 +121,7 @@ func TestEndpointSelection(t *testing.T) {
 	}
 	externalLocal := func(s *corev1.ServiceSpec) { s.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal }
 	internalLocal := func(s *corev1.ServiceSpec) {
-		s.InternalTrafficPolicy = pointer(corev1.ServiceInternalTrafficPolicyLocal)
+		s.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyLocal)
 	}
 	local, remote := endpoint("10.32.7.2", "n1", nil), endpoint("10.32.8.3", "n2", nil)
 	for _, c := range []struct {
@@ -185,7 +183,7 @@ func TestProxyNameAndHeadlessLabels(t *testing.T) {
 func TestLoadBalancerAddresses(t *testing.T) {
 	s := service(func(s *corev1.ServiceSpec) { s.Type = corev1.ServiceTypeLoadBalancer })
 	s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{
-		{IP: "198.51.100.7"}, {IP: "198.51.100.8", IPMode: pointer(corev1.LoadBalancerIPModeProxy)}, {Hostname: "lb.example"},
+		{IP: "198.51.100.7"}, {IP: "198.51.100.8", IPMode: new(corev1.LoadBalancerIPModeProxy)}, {Hostname: "lb.example"},
 	}
 	var addrs []string
 	for _, f := range Compile(services.Service{Service: s, Slices: []*discoveryv1.EndpointSlice{slice()}}, testNode()) {
@@ -204,7 +202,7 @@ func TestNodeAddresses(t *testing.T) {
 			corev1.ServicePort{Name: "tunnel", Port: 51820, Protocol: corev1.ProtocolUDP, NodePort: 31820})
 	})
 	s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{
-		{IP: "192.0.2.1", IPMode: pointer(corev1.LoadBalancerIPModeProxy)}, {IP: "192.0.2.2", IPMode: pointer(corev1.LoadBalancerIPModeProxy)},
+		{IP: "192.0.2.1", IPMode: new(corev1.LoadBalancerIPModeProxy)}, {IP: "192.0.2.2", IPMode: new(corev1.LoadBalancerIPModeProxy)},
 		{IP: "192.0.2.3"},
 	}
 	node := testNode()
@@ -361,7 +359,7 @@ func TestNodeBehindNAT(t *testing.T) {
 func TestPublicAddress(t *testing.T) {
 	node := testNode()
 	node.Public = netip.MustParseAddr("203.0.113.7")
-	proxy := pointer(corev1.LoadBalancerIPModeProxy)
+	proxy := new(corev1.LoadBalancerIPModeProxy)
 	for _, listed := range []string{"203.0.113.7", "192.0.2.1"} {
 		s := service(func(spec *corev1.ServiceSpec) {
 			spec.Type = corev1.ServiceTypeLoadBalancer
@@ -389,7 +387,7 @@ func TestPublicAddress(t *testing.T) {
 func TestCompileSkipsInvalidFields(t *testing.T) {
 	odd := slice(discoveryv1.Endpoint{}, discoveryv1.Endpoint{Addresses: []string{"not an address"}},
 		discoveryv1.Endpoint{Addresses: []string{"fd00::1"}})
-	odd.Ports = append(odd.Ports, discoveryv1.EndpointPort{}, discoveryv1.EndpointPort{Name: pointer("http"), Port: pointer(int32(99999))})
+	odd.Ports = append(odd.Ports, discoveryv1.EndpointPort{}, discoveryv1.EndpointPort{Name: new("http"), Port: new(int32(99999))})
 	s := service(func(s *corev1.ServiceSpec) {
 		s.ClusterIPs = []string{"10.96.0.10", "fd00::10", ""}
 		s.ExternalIPs = []string{"what"}

@@ -49,7 +49,7 @@ func (w *testbed) sync6(change func(*corev1.ServiceSpec), endpoints ...discovery
 	})
 	s := slice(endpoints...)
 	s.AddressType = discoveryv1.AddressTypeIPv6
-	s.Ports = append(s.Ports, discoveryv1.EndpointPort{Name: pointer("udp"), Port: pointer(int32(8080)), Protocol: pointer(corev1.ProtocolUDP)})
+	s.Ports = append(s.Ports, discoveryv1.EndpointPort{Name: new("udp"), Port: new(int32(8080)), Protocol: new(corev1.ProtocolUDP)})
 	if err := w.proxy.Sync(w.t.Context(), services.Batch{Services: []*corev1.Service{web}, Slices: []*discoveryv1.EndpointSlice{s}}); err != nil {
 		w.t.Fatal(err)
 	}
@@ -154,7 +154,7 @@ func TestDualStackExternalAddresses(t *testing.T) {
 		s.Ports = append(s.Ports, corev1.ServicePort{Name: "udp", Protocol: corev1.ProtocolUDP, Port: 80})
 	})
 	web.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{
-		{IP: "2001:db8::1", IPMode: pointer(corev1.LoadBalancerIPModeProxy)}, {IP: "2001:db8::77", IPMode: pointer(corev1.LoadBalancerIPModeVIP)},
+		{IP: "2001:db8::1", IPMode: new(corev1.LoadBalancerIPModeProxy)}, {IP: "2001:db8::77", IPMode: new(corev1.LoadBalancerIPModeVIP)},
 	}
 	if err := w.proxy.Sync(t.Context(), services.Batch{Services: []*corev1.Service{web}}); err != nil {
 		t.Fatal(err)

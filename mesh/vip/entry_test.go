@@ -56,7 +56,7 @@ func TestEntryOfLoadBalancers(t *testing.T) {
 				spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 			}
 		})
-		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: c.listed, IPMode: pointer(corev1.LoadBalancerIPModeProxy)}}
+		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: c.listed, IPMode: new(corev1.LoadBalancerIPModeProxy)}}
 		if !c.foreign {
 			s.Annotations = map[string]string{visitors.ServiceAnnotation: c.listed}
 		}

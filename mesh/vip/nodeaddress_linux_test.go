@@ -19,7 +19,7 @@ import (
 func balancedAtNode(policy corev1.ServiceExternalTrafficPolicy, ranges ...string) func(*corev1.Service) {
 	return func(s *corev1.Service) {
 		s.Spec.Type, s.Spec.ExternalTrafficPolicy, s.Spec.LoadBalancerSourceRanges = corev1.ServiceTypeLoadBalancer, policy, ranges
-		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1", IPMode: pointer(corev1.LoadBalancerIPModeProxy)}}
+		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1", IPMode: new(corev1.LoadBalancerIPModeProxy)}}
 	}
 }
 
@@ -63,7 +63,7 @@ func TestPoolAddress(t *testing.T) {
 	}()
 	w.syncService(func(s *corev1.Service) {
 		s.Spec.Type = corev1.ServiceTypeLoadBalancer
-		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.77", IPMode: pointer(corev1.LoadBalancerIPModeVIP)}}
+		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.77", IPMode: new(corev1.LoadBalancerIPModeVIP)}}
 	}, endpoint(bIP, "n1", nil))
 	for _, network := range []string{"tcp4", "udp4"} {
 		w.expect(w.external, network, "192.0.2.77:80", "192.0.2.9", "b")

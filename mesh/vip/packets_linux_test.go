@@ -154,7 +154,7 @@ func (w *testbed) syncService(change func(*corev1.Service), endpoints ...discove
 	s := slice(endpoints...)
 	// The same pods serve UDP under another port name.
 	s.Ports = append(s.Ports, discoveryv1.EndpointPort{
-		Name: pointer("udp"), Port: pointer(int32(8080)), Protocol: pointer(corev1.ProtocolUDP),
+		Name: new("udp"), Port: new(int32(8080)), Protocol: new(corev1.ProtocolUDP),
 	})
 	web := service(func(spec *corev1.ServiceSpec) {
 		spec.Ports = append(spec.Ports, corev1.ServicePort{Name: "udp", Protocol: corev1.ProtocolUDP, Port: 80})
@@ -289,7 +289,7 @@ func TestRejectAndDrop(t *testing.T) {
 	local := func(s *corev1.ServiceSpec) {
 		exposed(s)
 		s.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
-		s.InternalTrafficPolicy = pointer(corev1.ServiceInternalTrafficPolicyLocal)
+		s.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyLocal)
 	}
 	w.sync(local, endpoint(bIP, "elsewhere", nil))
 	w.expectDropped(a, "tcp4", "10.96.0.10:80")

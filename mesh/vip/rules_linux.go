@@ -225,7 +225,7 @@ func (k *kernelRuleset) addBaseChains(node Node) {
 		[]expr.Any{&expr.Masq{FullyRandom: true}})
 
 	for name, hook := range map[string]*nftables.ChainHook{"sent-on": nftables.ChainHookPostrouting, "sent-here": nftables.ChainHookInput} {
-		sent := nat(name, hook, nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource-1))
+		sent := nat(name, hook, new(*nftables.ChainPriorityNATSource-1))
 		padding := k.padRegisters(k.reg.dest-1, longPad, longPad)
 		k.addCommentedRule(sent, "what the client dialled", padding, k.loadOriginalFront(), []expr.Any{&expr.Lookup{
 			SourceRegister: k.reg.dest - 1, DestRegister: unix.NFT_REG_VERDICT, IsDestRegSet: true, SetID: m.memory.ID, SetName: m.memory.Name,

@@ -13,7 +13,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
-	"k8s.io/utils/ptr"
 )
 
 // TestAWildClientWaitsAlone: a client that has taken all seats of a priority level is queued, requests beyond the queue are rejected with
@@ -106,7 +105,7 @@ func addLevel(t *testing.T, name string, shares int32) {
 	must(levels.Create(t.Context(), &flowcontrolv1.PriorityLevelConfiguration{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
 		Spec: flowcontrolv1.PriorityLevelConfigurationSpec{Type: flowcontrolv1.PriorityLevelEnablementLimited, Limited: &flowcontrolv1.LimitedPriorityLevelConfiguration{
-			NominalConcurrencyShares: &shares, BorrowingLimitPercent: ptr.To[int32](0),
+			NominalConcurrencyShares: &shares, BorrowingLimitPercent: new(int32(0)),
 			LimitResponse: flowcontrolv1.LimitResponse{
 				Type: flowcontrolv1.LimitResponseTypeQueue, Queuing: &flowcontrolv1.QueuingConfiguration{Queues: 1, HandSize: 1, QueueLengthLimit: 1},
 			},

@@ -88,7 +88,7 @@ func TestFreshCluster(t *testing.T) {
 func report(t *testing.T) {
 	runtime.GC()
 	status, _ := os.ReadFile("/proc/self/status")
-	for _, line := range strings.Split(string(status), "\n") {
+	for line := range strings.SplitSeq(string(status), "\n") {
 		if strings.HasPrefix(line, "VmRSS") || strings.HasPrefix(line, "RssAnon") {
 			t.Log(line)
 		}
@@ -123,7 +123,7 @@ func TestAuditLog(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		for _, line := range strings.Split(string(text), "\n") {
+		for line := range strings.SplitSeq(string(text), "\n") {
 			if !strings.Contains(line, `"name":"audited"`) {
 				continue
 			}

@@ -15,7 +15,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"shoal/internal/cputime"
 	"shoal/internal/netreport"
@@ -37,7 +36,7 @@ func add[T feed.Object](c cluster, kind, namespace, name string, o T) T {
 }
 
 func own(owner, o metav1.Object, kind string) {
-	o.SetOwnerReferences([]metav1.OwnerReference{{Kind: kind, Name: owner.GetName(), UID: owner.GetUID(), Controller: ptr.To(true)}})
+	o.SetOwnerReferences([]metav1.OwnerReference{{Kind: kind, Name: owner.GetName(), UID: owner.GetUID(), Controller: new(true)}})
 }
 
 // site is a healthy Deployment behind a Service and an Ingress for NAME.example.
@@ -52,7 +51,7 @@ type site struct {
 func (c cluster) site(namespace, name string, nodes ...string) site {
 	labels := map[string]string{"app": name}
 	s := site{deployment: add(c, "Deployment", namespace, name, &appsv1.Deployment{})}
-	s.deployment.Spec.Replicas, s.deployment.Spec.Template.Labels = ptr.To(int32(len(nodes))), labels
+	s.deployment.Spec.Replicas, s.deployment.Spec.Template.Labels = new(int32(len(nodes))), labels
 	set := add(c, "ReplicaSet", namespace, name+"-1", &appsv1.ReplicaSet{})
 	own(s.deployment, set, "Deployment")
 	s.service = add(c, kindService, namespace, name,
@@ -358,7 +357,7 @@ func TestProblemsKeepToRights(t *testing.T) {
 	c.site("shop", "web", "a")
 	c.site("bank", "vault", "a").deployment.Spec.Template.Labels = map[string]string{"tier": "vault"}
 	add(c, kindService, "shop", "lost", &corev1.Service{Spec: corev1.ServiceSpec{Selector: map[string]string{"tier": "vault"}}})
-	add(c, kindClaim, "shop", "data", &corev1.PersistentVolumeClaim{Spec: corev1.PersistentVolumeClaimSpec{StorageClassName: ptr.To("fast")}})
+	add(c, kindClaim, "shop", "data", &corev1.PersistentVolumeClaim{Spec: corev1.PersistentVolumeClaimSpec{StorageClassName: new("fast")}})
 	whole := c.snapshot().With(Observed{Conditions: []alerts.Condition{alerts.Unreachable("hidden")}})
 	all, _ := json.Marshal(whole.Problems())
 	seen, _ := json.Marshal(whole.Within(func(_ *Kind, namespace string) bool { return namespace == "shop" }).Problems())

@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"shoal/internal/rules/guest"
 	"shoal/placement"
@@ -32,7 +31,7 @@ func pod(name, memory, on string, change func(*corev1.PodSpec)) *corev1.Pod {
 	app, _, _ := strings.Cut(name, "-")
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{
 		Namespace: "shop", Name: name, UID: types.UID(name), Labels: map[string]string{"app": app},
-		OwnerReferences: []metav1.OwnerReference{{Kind: "ReplicaSet", Name: app, UID: types.UID(app), Controller: ptr.To(true)}},
+		OwnerReferences: []metav1.OwnerReference{{Kind: "ReplicaSet", Name: app, UID: types.UID(app), Controller: new(true)}},
 	}}
 	p.Spec.NodeName = on
 	p.Spec.Containers = make([]corev1.Container, 1)

@@ -14,7 +14,7 @@ import (
 // or has a hung disk (!).
 func cluster(hosts string) Cluster {
 	c := Cluster{Shards: []Shard{{Leader: "a"}}}
-	for _, word := range strings.Fields(hosts) {
+	for word := range strings.FieldsSeq(hosts) {
 		id := strings.ToLower(word[:1])
 		c.Hosts = append(c.Hosts, Host{
 			ID: id, Name: id, Down: word[1:] == "-", Guest: word[1:] == "?", Maintenance: map[string]Kind{"*": Reboot, ">": Leave}[word[1:]],

@@ -32,7 +32,7 @@ func node(name string, level protocol.Level) *corev1.Node {
 // TestPlan takes the nodes a to d through a series of records. A node reports nothing wrong unless a step says otherwise.
 func TestPlan(t *testing.T) {
 	w := world.New()
-	for _, name := range strings.Fields("a b c d") {
+	for name := range strings.FieldsSeq("a b c d") {
 		w.Put(node(name, protocol.Current))
 	}
 	dead := health.Report{Symptoms: map[health.Cause]health.Level{health.TunnelDown: health.Serious}}
@@ -59,7 +59,7 @@ func TestPlan(t *testing.T) {
 	} {
 		in := Input{View: w.View, Reports: reports{}, Act: !step.off, Now: w.Now}
 		in.Relays = func() []string { return strings.Fields(cmp.Or(step.relays, "a b c d")) }
-		for _, name := range strings.Fields("a b c d") {
+		for name := range strings.FieldsSeq("a b c d") {
 			if !strings.Contains(step.silent, name) {
 				in.Reports[name] = step.reports[name]
 			}

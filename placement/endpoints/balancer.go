@@ -70,7 +70,7 @@ func planBalancer(v *placement.View, svc *corev1.Service, plan *placement.Plan) 
 	want.Status.LoadBalancer.Ingress = nil
 	for _, address := range addresses {
 		want.Status.LoadBalancer.Ingress = append(want.Status.LoadBalancer.Ingress, corev1.LoadBalancerIngress{
-			IP: address, IPMode: ptr.To(mode),
+			IP: address, IPMode: new(mode),
 		})
 	}
 	var events []placement.Event

@@ -10,7 +10,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"shoal/internal/rules/visitors"
 	"shoal/placement"
@@ -169,7 +168,7 @@ func TestBalancerHasPublicAddresses(t *testing.T) {
 
 func TestBalancerPortsAreRefused(t *testing.T) {
 	elsewhere := balancer("shop", 80, func(s *corev1.Service) { s.Namespace = "other" })
-	elsewhere.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1", IPMode: ptr.To(corev1.LoadBalancerIPModeProxy)}}
+	elsewhere.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1", IPMode: new(corev1.LoadBalancerIPModeProxy)}}
 	for name, c := range map[string]struct {
 		service *corev1.Service
 		others  []*corev1.Service // in other shards
@@ -234,7 +233,7 @@ func TestAddressesOfOthersStay(t *testing.T) {
 		service *corev1.Service
 		want    string
 	}{
-		"a class":                       {balancer("web", 80, func(s *corev1.Service) { s.Spec.LoadBalancerClass = ptr.To("example.com/lb") }), ""},
+		"a class":                       {balancer("web", 80, func(s *corev1.Service) { s.Spec.LoadBalancerClass = new("example.com/lb") }), ""},
 		"a wish":                        {balancer("web", 80, wish), ""},
 		"another's address":             {balancer("web", 80, with(corev1.LoadBalancerIPModeVIP, "198.51.100.7")), "198.51.100.7"},
 		"another's proxy":               {balancer("web", 80, with(corev1.LoadBalancerIPModeProxy, "198.51.100.7")), "198.51.100.7"},
@@ -349,7 +348,7 @@ func TestAPoolGoesBeforeTheNodes(t *testing.T) {
 }
 
 func ip(text string) []corev1.LoadBalancerIngress {
-	return []corev1.LoadBalancerIngress{{IP: text, IPMode: ptr.To(corev1.LoadBalancerIPModeVIP)}}
+	return []corev1.LoadBalancerIngress{{IP: text, IPMode: new(corev1.LoadBalancerIPModeVIP)}}
 }
 
 func TestClaims(t *testing.T) {
@@ -361,12 +360,12 @@ func TestClaims(t *testing.T) {
 	}{
 		"new":               {balancer("web", 80), "", "any"},
 		"a wish":            {balancer("web", 80, func(s *corev1.Service) { s.Spec.LoadBalancerIP = "10.9.0.4" }), "", "10.9.0.4"}, //nolint:staticcheck // see Claims
-		"a class":           {balancer("web", 80, func(s *corev1.Service) { s.Spec.LoadBalancerClass = ptr.To("example.com/lb") }), "", "none"},
+		"a class":           {balancer("web", 80, func(s *corev1.Service) { s.Spec.LoadBalancerClass = new("example.com/lb") }), "", "none"},
 		"another type":      {makeService(), "", "none"},
 		"another's address": {balancer("web", 80, func(s *corev1.Service) { s.Status.LoadBalancer.Ingress = ip("198.51.100.7") }), "", "none"},
 		"the one it has":    {balancer("web", 80, func(s *corev1.Service) { s.Status.LoadBalancer.Ingress = ip("10.9.0.1") }), "10.9.0.1", "any"},
 		"a node's, till now": {balancer("web", 80, func(s *corev1.Service) {
-			s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1", IPMode: ptr.To(corev1.LoadBalancerIPModeProxy)}}
+			s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1", IPMode: new(corev1.LoadBalancerIPModeProxy)}}
 		}), "", "any"},
 	} {
 		got := "none"

@@ -267,10 +267,10 @@ func (p *planner) endpoint(b *backend, addresses []string) discoveryv1.Endpoint 
 	e := discoveryv1.Endpoint{
 		Addresses: addresses,
 		Conditions: discoveryv1.EndpointConditions{
-			Ready: ptr.To(p.leadsTo(b)), Serving: ptr.To(b.ready), Terminating: ptr.To(b.terminating),
+			Ready: new(p.leadsTo(b)), Serving: new(b.ready), Terminating: new(b.terminating),
 		},
-		TargetRef: ptr.To(b.reference()),
-		NodeName:  ptr.To(b.pod.Spec.NodeName),
+		TargetRef: new(b.reference()),
+		NodeName:  new(b.pod.Spec.NodeName),
 		Hints:     p.hints(b),
 	}
 	if zone := b.zone(); zone != "" {

@@ -273,8 +273,8 @@ func TestFewWrites(t *testing.T) {
 // TestHintsAreUpstreams compares the hints with those that upstream's library gives the same slices.
 func TestHintsAreUpstreams(t *testing.T) {
 	for _, wish := range []*string{
-		nil, ptr.To(corev1.ServiceTrafficDistributionPreferClose), ptr.To(corev1.ServiceTrafficDistributionPreferSameZone),
-		ptr.To(corev1.ServiceTrafficDistributionPreferSameNode), ptr.To("unknown"),
+		nil, new(corev1.ServiceTrafficDistributionPreferClose), new(corev1.ServiceTrafficDistributionPreferSameZone),
+		new(corev1.ServiceTrafficDistributionPreferSameNode), new("unknown"),
 	} {
 		w := world.New()
 		w.Put(makeService(func(s *corev1.Service) { s.Spec.TrafficDistribution = wish }))

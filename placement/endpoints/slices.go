@@ -44,7 +44,7 @@ func (p *planner) planSlices(now time.Time) {
 	byFamily := map[discoveryv1.AddressType][]*slice{}
 	for _, s := range p.view.EndpointSlices.Of(p.service.UID) {
 		if s.Labels[discoveryv1.LabelManagedBy] == managedBy && s.DeletionTimestamp == nil {
-			byFamily[s.AddressType] = append(byFamily[s.AddressType], &slice{seen: s, want: ptr.To(*s)})
+			byFamily[s.AddressType] = append(byFamily[s.AddressType], &slice{seen: s, want: new(*s)})
 		}
 	}
 	names := placement.NewNames(string(p.service.UID), "slices", now.UTC().Format(time.RFC3339Nano))
@@ -152,9 +152,9 @@ func (p *planner) slicePorts(b *backend) ([]discoveryv1.EndpointPort, string) {
 	ports := []discoveryv1.EndpointPort{}
 	for _, found := range p.ports(b) {
 		ports = append(ports, discoveryv1.EndpointPort{
-			Name:        ptr.To(found.service.Name),
-			Port:        ptr.To(found.number),
-			Protocol:    ptr.To(cmp.Or(found.service.Protocol, corev1.ProtocolTCP)),
+			Name:        new(found.service.Name),
+			Port:        new(found.number),
+			Protocol:    new(cmp.Or(found.service.Protocol, corev1.ProtocolTCP)),
 			AppProtocol: found.service.AppProtocol,
 		})
 	}

@@ -10,7 +10,6 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/endpointslice/topologycache"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement/internal/world"
@@ -23,7 +22,7 @@ func TestTopologyHintsAreUpstreams(t *testing.T) {
 		w := world.New()
 		w.Put(makeService(func(s *corev1.Service) {
 			s.Annotations = map[string]string{corev1.AnnotationTopologyMode: "Auto"}
-			s.Spec.TrafficDistribution = ptr.To(corev1.ServiceTrafficDistributionPreferSameNode) // is then ignored
+			s.Spec.TrafficDistribution = new(corev1.ServiceTrafficDistributionPreferSameNode) // is then ignored
 		}))
 		var nodes []*corev1.Node
 		for i := range rapid.IntRange(1, 5).Draw(t, "nodes") {

@@ -39,7 +39,7 @@ type cluster struct {
 
 func newCluster(t *testing.T) *cluster {
 	c := &cluster{World: world.New(), t: t}
-	for _, name := range strings.Fields("a b c x y z") {
+	for name := range strings.FieldsSeq("a b c x y z") {
 		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}
 		if name >= "x" {
 			node.Labels = map[string]string{guest.Label: "true"}
@@ -232,7 +232,7 @@ func TestHoldsGiveTheTrueReason(t *testing.T) {
 				c.voter = "a"
 			}
 			if hold == health.HoldPair {
-				for _, name := range strings.Fields("c x y z") {
+				for name := range strings.FieldsSeq("c x y z") {
 					c.setReady(name, corev1.ConditionUnknown)
 				}
 			}

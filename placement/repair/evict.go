@@ -288,7 +288,7 @@ func (e *evictor) delete(pod *corev1.Pod, force bool, reason, message string) {
 		}}
 	}
 	if force {
-		change.GracePeriodSeconds = ptr.To[int64](0)
+		change.GracePeriodSeconds = new(int64(0))
 		e.giveUp(pod)
 	}
 	e.Add(change)
@@ -363,6 +363,6 @@ func (e *evictor) pardon() {
 func (e *evictor) remove(pod *corev1.Pod) {
 	if !e.full() {
 		e.giveUp(pod)
-		e.Add(placement.Change{Verb: placement.Delete, Object: pod, UID: pod.UID, GracePeriodSeconds: ptr.To[int64](0)})
+		e.Add(placement.Change{Verb: placement.Delete, Object: pod, UID: pod.UID, GracePeriodSeconds: new(int64(0))})
 	}
 }

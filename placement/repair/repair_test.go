@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -34,7 +33,7 @@ func makePod(name, node string, edits ...func(*corev1.Pod)) *corev1.Pod {
 	world.SetReady(p, true, world.New().Now)
 	for _, key := range []string{corev1.TaintNodeNotReady, corev1.TaintNodeUnreachable} {
 		p.Spec.Tolerations = append(p.Spec.Tolerations, corev1.Toleration{
-			Key: key, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: ptr.To[int64](5),
+			Key: key, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: new(int64(5)),
 		})
 	}
 	for _, edit := range edits {
@@ -44,7 +43,7 @@ func makePod(name, node string, edits ...func(*corev1.Pod)) *corev1.Pod {
 }
 
 func ofStatefulSet(p *corev1.Pod) {
-	p.OwnerReferences = []metav1.OwnerReference{{Kind: "StatefulSet", Name: "db", UID: "db", Controller: ptr.To(true)}}
+	p.OwnerReferences = []metav1.OwnerReference{{Kind: "StatefulSet", Name: "db", UID: "db", Controller: new(true)}}
 }
 
 func forever(p *corev1.Pod) {
@@ -222,7 +221,9 @@ func TestTaintOfAUser(t *testing.T) {
 	f := newFixture(t, 4, sameZone)
 	f.Put(makePod("web", "n0"))
 	f.Put(makePod("patient", "n0", func(p *corev1.Pod) {
-		p.Spec.Tolerations = append(p.Spec.Tolerations, corev1.Toleration{Key: "repair", Operator: corev1.TolerationOpExists, TolerationSeconds: ptr.To[int64](60)})
+		p.Spec.Tolerations = append(p.Spec.Tolerations, corev1.Toleration{
+			Key: "repair", Operator: corev1.TolerationOpExists, TolerationSeconds: new(int64(60)),
+		})
 	}))
 	n, _ := f.View.Node("n0")
 	tainted := n.Object.DeepCopy()
@@ -311,7 +312,7 @@ func TestPardon(t *testing.T) {
 func TestPodOfAJobOnADeletedNode(t *testing.T) {
 	f := newFixture(t, 2, sameZone)
 	f.Put(makePod("work", "n0", func(p *corev1.Pod) {
-		p.OwnerReferences = []metav1.OwnerReference{{Kind: "Job", Name: "work", UID: "work", Controller: ptr.To(true)}}
+		p.OwnerReferences = []metav1.OwnerReference{{Kind: "Job", Name: "work", UID: "work", Controller: new(true)}}
 		p.Finalizers = []string{"batch.kubernetes.io/job-tracking"}
 	}))
 	node, _ := f.View.Node("n0")
@@ -330,7 +331,7 @@ func TestPodOfAJobOnADeletedNode(t *testing.T) {
 func TestPodOfAJobSaysThatItWasDisrupted(t *testing.T) {
 	f := newFixture(t, 4, sameZone)
 	f.Put(makePod("work", "n0", func(p *corev1.Pod) {
-		p.OwnerReferences = []metav1.OwnerReference{{Kind: "Job", Name: "work", UID: "work", Controller: ptr.To(true)}}
+		p.OwnerReferences = []metav1.OwnerReference{{Kind: "Job", Name: "work", UID: "work", Controller: new(true)}}
 		p.Finalizers = []string{"batch.kubernetes.io/job-tracking"}
 	}))
 	f.pass(2*time.Second, "n0")

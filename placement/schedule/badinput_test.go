@@ -12,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -49,12 +48,12 @@ func genAbsurdPod(t *rapid.T, name string) *corev1.Pod {
 	key := rapid.SampledFrom([]string{"", corev1.LabelHostname, "no/such/key", corev1.LabelTopologyZone}).Draw(t, "key")
 	p.Spec.Containers[0].Resources.Requests = genAbsurdList(t)
 	p.Spec.Overhead = genAbsurdList(t)
-	p.Spec.Priority = ptr.To(rapid.SampledFrom([]int32{0, math.MinInt32, math.MaxInt32}).Draw(t, "priority"))
+	p.Spec.Priority = new(rapid.SampledFrom([]int32{0, math.MinInt32, math.MaxInt32}).Draw(t, "priority"))
 	p.Spec.Containers[0].Ports = []corev1.ContainerPort{{HostPort: rapid.SampledFrom([]int32{0, 80, -1, math.MaxInt32}).Draw(t, "port")}}
 	if rapid.Bool().Draw(t, "spread") {
 		p.Spec.TopologySpreadConstraints = []corev1.TopologySpreadConstraint{{
 			MaxSkew: rapid.SampledFrom([]int32{0, 1, -1, math.MaxInt32, math.MinInt32}).Draw(t, "skew"), TopologyKey: key, LabelSelector: genAbsurdSelector(t),
-			MinDomains:        ptr.To(rapid.SampledFrom([]int32{0, -5, math.MaxInt32}).Draw(t, "domains")),
+			MinDomains:        new(rapid.SampledFrom([]int32{0, -5, math.MaxInt32}).Draw(t, "domains")),
 			WhenUnsatisfiable: rapid.SampledFrom([]corev1.UnsatisfiableConstraintAction{corev1.DoNotSchedule, corev1.ScheduleAnyway, "?"}).Draw(t, "kind"),
 		}}
 	}
@@ -103,7 +102,7 @@ func TestAbsurdInput(t *testing.T) {
 		for i := range rapid.IntRange(0, 2).Draw(t, "placed") {
 			p := genAbsurdPod(t, fmt.Sprintf("old%d", i))
 			p.Spec.NodeName = rapid.SampledFrom([]string{"n0", "gone"}).Draw(t, "node")
-			p.Status.StartTime = ptr.To(metav1.NewTime(now.Add(time.Hour)))
+			p.Status.StartTime = new(metav1.NewTime(now.Add(time.Hour)))
 			v.Upsert(p)
 		}
 		before := map[string]placement.Resources{}

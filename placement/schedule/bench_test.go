@@ -7,7 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"shoal/placement"
 )
@@ -22,7 +21,7 @@ func BenchmarkGrowth(b *testing.B) {
 		{"basic", func(*corev1.Pod) {}},
 		{"replicas", func(p *corev1.Pod) {
 			p.Labels["pod-template-hash"] = "h"
-			p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "rs", UID: "rs", Controller: ptr.To(true)}}
+			p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "rs", UID: "rs", Controller: new(true)}}
 		}},
 		{"spread", spreadOver(corev1.LabelTopologyZone, 5, corev1.DoNotSchedule)},
 		{"antiaffinity", selfAffinity(corev1.LabelHostname, true)},

@@ -8,7 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"shoal/placement"
 )
@@ -111,7 +110,7 @@ func TestBadExpressionsAreNamed(t *testing.T) {
 
 	// An expression that fails on the devices of only one node still keeps the pod off all nodes.
 	good := deviceSlice("n0", "d0")
-	good.Spec.Devices[0].Attributes = map[resourcev1.QualifiedName]resourcev1.DeviceAttribute{"exists": {BoolValue: ptr.To(true)}}
+	good.Spec.Devices[0].Attributes = map[resourcev1.QualifiedName]resourcev1.DeviceAttribute{"exists": {BoolValue: new(true)}}
 	v = viewOf(makeNode("n0", "a"), makeNode("n1", "a"), deviceClass(`device.attributes["`+gpus+`"].exists`), good, deviceSlice("n1", "d0"), deviceClaim("one", 1))
 	if d := one(t, v, makePod("p", claims("one"))); d.Node != "" || !strings.Contains(d.Unschedulable.Message, "CEL runtime error") {
 		t.Errorf("placed on %q, or %+v", d.Node, d.Unschedulable)

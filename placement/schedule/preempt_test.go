@@ -11,18 +11,17 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
 )
 
 func priority(p int32) func(*corev1.Pod) {
-	return func(pod *corev1.Pod) { pod.Spec.Priority = ptr.To(p) }
+	return func(pod *corev1.Pod) { pod.Spec.Priority = new(p) }
 }
 
 func started(ago time.Duration) func(*corev1.Pod) {
-	return func(pod *corev1.Pod) { pod.Status.StartTime = ptr.To(metav1.NewTime(now.Add(-ago))) }
+	return func(pod *corev1.Pod) { pod.Status.StartTime = new(metav1.NewTime(now.Add(-ago))) }
 }
 
 func nominatedTo(node string) func(*corev1.Pod) {
@@ -46,7 +45,7 @@ func TestPreemption(t *testing.T) {
 	budget.Spec.Selector = &metav1.LabelSelector{MatchLabels: map[string]string{"app": "guarded"}}
 	guarded := func(p *corev1.Pod) { p.Labels = map[string]string{"app": "guarded"} }
 	going := func(p *corev1.Pod) {
-		p.DeletionTimestamp = ptr.To(metav1.NewTime(now))
+		p.DeletionTimestamp = new(metav1.NewTime(now))
 		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonPreemptionByScheduler}}
 	}
 	n0, n1 := makeNode("n0", "a"), makeNode("n1", "a")
@@ -83,7 +82,7 @@ func TestPreemption(t *testing.T) {
 		{
 			name:    "preemptionPolicy Never",
 			objects: []placement.Object{n0, big("a", "n0"), big("b", "n0")},
-			pod:     makePod("p", request("2", "1Gi"), priority(5), func(p *corev1.Pod) { p.Spec.PreemptionPolicy = ptr.To(corev1.PreemptNever) }),
+			pod:     makePod("p", request("2", "1Gi"), priority(5), func(p *corev1.Pod) { p.Spec.PreemptionPolicy = new(corev1.PreemptNever) }),
 			outcome: "not eligible due to preemptionPolicy=Never.",
 		},
 		{

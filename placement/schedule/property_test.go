@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -46,7 +45,7 @@ func genPod(t *rapid.T, name string) *corev1.Pod {
 	case 3:
 		spreadOver(key, 1, corev1.ScheduleAnyway)(p)
 	case 4:
-		p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "rs", UID: "rs", Controller: ptr.To(true)}}
+		p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "rs", UID: "rs", Controller: new(true)}}
 		p.Labels["pod-template-hash"] = "h"
 	case 5:
 		p.Spec.Containers[0].Ports = []corev1.ContainerPort{{HostPort: 8080, ContainerPort: 80}}
@@ -198,13 +197,13 @@ func TestGroupsEqualOneByOne(t *testing.T) {
 		for i := range rapid.IntRange(0, 30).Draw(t, "placed") {
 			p := genPod(t, fmt.Sprintf("old-%d", i))
 			p.Spec.NodeName = fmt.Sprintf("n%02d", rapid.IntRange(0, nodes-1).Draw(t, "node"))
-			p.Spec.Priority = ptr.To(rapid.Int32Range(-1, 1).Draw(t, "priority"))
+			p.Spec.Priority = new(rapid.Int32Range(-1, 1).Draw(t, "priority"))
 			v.Upsert(p)
 		}
 		var templates, pods []*corev1.Pod
 		for range rapid.IntRange(1, 3).Draw(t, "templates") {
 			template := genPod(t, "template")
-			template.Spec.Priority = ptr.To(rapid.Int32Range(0, 2).Draw(t, "priority"))
+			template.Spec.Priority = new(rapid.Int32Range(0, 2).Draw(t, "priority"))
 			templates = append(templates, template)
 		}
 		for i := range rapid.IntRange(1, 60).Draw(t, "pods") {

@@ -9,7 +9,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"shoal/placement"
 	"shoal/placement/internal/world"
@@ -174,7 +173,7 @@ func TestUnschedulable(t *testing.T) {
 			})},
 			pod: makePod("p", func(p *corev1.Pod) {
 				p.Spec.Containers[0].Ports = []corev1.ContainerPort{{HostPort: 80, HostIP: "10.0.0.1", ContainerPort: 8080}}
-				p.Spec.PreemptionPolicy = ptr.To(corev1.PreemptNever)
+				p.Spec.PreemptionPolicy = new(corev1.PreemptNever)
 			}),
 			want: "0/1 nodes are available: 1 node(s) didn't have free ports for the requested pod ports. " +
 				"preemption: not eligible due to preemptionPolicy=Never.",
@@ -307,7 +306,7 @@ func TestSpreadsByDefault(t *testing.T) {
 	for i := range 6 {
 		pods = append(pods, makePod(fmt.Sprintf("p%d", i), func(p *corev1.Pod) {
 			p.Labels["pod-template-hash"] = "abc"
-			p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "web-abc", UID: "rs", Controller: ptr.To(true)}}
+			p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", Name: "web-abc", UID: "rs", Controller: new(true)}}
 		}))
 	}
 	used := map[string]int{}

@@ -8,7 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	"k8s.io/utils/ptr"
 
 	"shoal/placement"
 )
@@ -42,7 +41,7 @@ func wantsPlaced(t *testing.T, got map[string]string, want ...string) {
 // fabricSlice has devices that all nodes reach.
 func fabricSlice(devices ...string) *resourcev1.ResourceSlice {
 	slice := deviceSlice("", devices...)
-	slice.Spec.NodeName, slice.Spec.AllNodes = nil, ptr.To(true)
+	slice.Spec.NodeName, slice.Spec.AllNodes = nil, new(true)
 	return slice
 }
 
@@ -62,7 +61,7 @@ func TestDevicesThatSeveralNodesReach(t *testing.T) {
 func TestDevicesAreShared(t *testing.T) {
 	const memory = resourcev1.QualifiedName("memory")
 	slice := deviceSlice("n0", "whole")
-	slice.Spec.Devices[0].AllowMultipleAllocations = ptr.To(true)
+	slice.Spec.Devices[0].AllowMultipleAllocations = new(true)
 	slice.Spec.Devices[0].Capacity = map[resourcev1.QualifiedName]resourcev1.DeviceCapacity{memory: {Value: resource.MustParse("8Gi")}}
 	part := func(name string) *resourcev1.ResourceClaim {
 		claim := deviceClaim(name, 1)
@@ -94,7 +93,7 @@ func TestRulesTaintDevices(t *testing.T) {
 	rule := &resourcev1.DeviceTaintRule{}
 	rule.Name = "broken"
 	rule.Spec = resourcev1.DeviceTaintRuleSpec{
-		DeviceSelector: &resourcev1.DeviceTaintSelector{Driver: ptr.To(gpus), Device: ptr.To("d0")},
+		DeviceSelector: &resourcev1.DeviceTaintSelector{Driver: new(gpus), Device: new("d0")},
 		Taint:          resourcev1.DeviceTaint{Key: "broken", Effect: resourcev1.DeviceTaintEffectNoSchedule},
 	}
 	stored := deviceSlice("n0", "d0", "d1")
@@ -111,7 +110,7 @@ func TestRulesTaintDevices(t *testing.T) {
 func TestExtendedResourcesAreClaimed(t *testing.T) {
 	const name = corev1.ResourceName("example.com/gpu")
 	class := deviceClass("true")
-	class.Spec.ExtendedResourceName = ptr.To(string(name))
+	class.Spec.ExtendedResourceName = new(string(name))
 	asks := func(n string) corev1.ResourceRequirements {
 		return corev1.ResourceRequirements{Requests: corev1.ResourceList{name: resource.MustParse(n), corev1.ResourceCPU: resource.MustParse("1m")}}
 	}

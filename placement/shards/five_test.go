@@ -23,7 +23,7 @@ func TestSuitsFiveVoters(t *testing.T) {
 		"a b b b b b c-": false,
 	} {
 		var list []Host
-		for _, word := range strings.Fields(hosts) {
+		for word := range strings.FieldsSeq(hosts) {
 			list = append(list, Host{Zone: word[:1], Steady: word[1:] != "-", Witness: word[1:] == "w", Far: word[1:] == "f"})
 		}
 		if got := SuitsFiveVoters(list); got != want {

@@ -24,7 +24,7 @@ func peersOf(names ...string) []Peer {
 // members parses "A b" as a voter on peer a and a non-voter on peer b: upper case votes.
 func members(text string) []Replica {
 	var replicas []Replica
-	for _, f := range strings.Fields(text) {
+	for f := range strings.FieldsSeq(text) {
 		replicas = append(replicas, Replica{Peer: strings.ToLower(f), Voter: f == strings.ToUpper(f)})
 	}
 	return replicas

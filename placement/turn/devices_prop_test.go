@@ -3,6 +3,7 @@ package turn
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"testing"
 
@@ -10,7 +11,6 @@ import (
 	resourcev1 "k8s.io/api/resource/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -33,8 +33,7 @@ type step struct {
 }
 
 func (w *land) find(shard int, o placement.Object) placement.Object {
-	for i := len(w.shards[shard]) - 1; i >= 0; i-- {
-		s := w.shards[shard][i]
+	for _, s := range slices.Backward(w.shards[shard]) {
 		if fmt.Sprintf("%T", s.object) == fmt.Sprintf("%T", o) && s.object.GetName() == o.GetName() {
 			if s.gone {
 				return nil
@@ -145,7 +144,8 @@ type chief struct {
 func (w *land) chief(shard int) *chief {
 	slice := &resourcev1.ResourceSlice{ObjectMeta: metav1.ObjectMeta{Name: "slice"}}
 	slice.Spec = resourcev1.ResourceSliceSpec{
-		Driver: fabric, AllNodes: ptr.To(true), Pool: resourcev1.ResourcePool{Name: "pool", ResourceSliceCount: 1}, Devices: []resourcev1.Device{{Name: "a"}},
+		Driver: fabric, AllNodes: new(true), Pool: resourcev1.ResourcePool{Name: "pool", ResourceSliceCount: 1},
+		Devices: []resourcev1.Device{{Name: "a"}},
 	}
 	class := &resourcev1.DeviceClass{ObjectMeta: metav1.ObjectMeta{Name: "any"}}
 	return &chief{Leader: newLeader(node("n", "4"), class, slice), shard: shard}

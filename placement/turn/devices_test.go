@@ -8,7 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 
 	"shoal/placement"
 )
@@ -28,7 +27,7 @@ func TestPodsWaitForTheirDevicesToBeReady(t *testing.T) {
 	} {
 		slice := &resourcev1.ResourceSlice{ObjectMeta: metav1.ObjectMeta{Name: "slice"}}
 		slice.Spec = resourcev1.ResourceSliceSpec{
-			Driver: fabric, NodeName: ptr.To("n"), Pool: resourcev1.ResourcePool{Name: "pool", ResourceSliceCount: 1},
+			Driver: fabric, NodeName: new("n"), Pool: resourcev1.ResourcePool{Name: "pool", ResourceSliceCount: 1},
 			Devices: []resourcev1.Device{{Name: "a", BindingConditions: []string{"attached"}, BindingFailureConditions: []string{"broken"}}},
 		}
 		class := &resourcev1.DeviceClass{ObjectMeta: metav1.ObjectMeta{Name: "any"}}

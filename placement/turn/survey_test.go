@@ -10,7 +10,6 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"shoal/placement"
 	"shoal/placement/internal/world"
@@ -29,8 +28,8 @@ func (o others) usage(name string) placement.NodeUsage {
 
 func stranger(name, node string, priority int32) *corev1.Pod {
 	p := pod(name, "1")
-	p.Namespace, p.Labels, p.Spec.NodeName, p.Spec.Priority = "elsewhere", map[string]string{"app": name}, node, ptr.To(priority)
-	p.Status.StartTime = ptr.To(metav1.NewTime(now.Add(-time.Hour)))
+	p.Namespace, p.Labels, p.Spec.NodeName, p.Spec.Priority = "elsewhere", map[string]string{"app": name}, node, new(priority)
+	p.Status.StartTime = new(metav1.NewTime(now.Add(-time.Hour)))
 	return p
 }
 
@@ -96,9 +95,9 @@ func TestTheLeastImportantOfTheClusterGo(t *testing.T) {
 			cluster := others{
 				"a": {stranger("medium-a", "a", 50)}, "b": {stranger("medium-b", "b", 50)}, "c": {stranger("low", "c", 1)}, "d": {stranger("medium-d", "d", 50)},
 			}
-			cluster["b"][0].Status.StartTime = ptr.To(metav1.NewTime(now.Add(-time.Minute))) // the youngest of its priority
+			cluster["b"][0].Status.StartTime = new(metav1.NewTime(now.Add(-time.Minute))) // the youngest of its priority
 			critical := pod("critical", "1")
-			critical.Spec.Priority = ptr.To[int32](100)
+			critical.Spec.Priority = new(int32(100))
 			l := newLeader(node("a", "1"), node("b", "1"), node("c", "1"), node("d", "1"), critical)
 			victims, kept := cluster.play(t, l, test.budgets, test.known)
 			if !slices.Equal(victims, []string{test.victim}) {
@@ -114,8 +113,8 @@ func TestTheLeastImportantOfTheClusterGo(t *testing.T) {
 // TestOwnPodsOfHigherPriorityStay: the leader preempts other shards' pods rather than its own pods of higher priority.
 func TestOwnPodsOfHigherPriorityStay(t *testing.T) {
 	own, critical := pod("own", "1"), pod("critical", "1")
-	own.Spec.NodeName, own.Spec.Priority = "a", ptr.To[int32](50)
-	critical.Spec.Priority = ptr.To[int32](100)
+	own.Spec.NodeName, own.Spec.Priority = "a", new(int32(50))
+	critical.Spec.Priority = new(int32(100))
 	l := newLeader(node("a", "1"), node("b", "1"), own, critical)
 	victims, _ := others{"b": {stranger("low", "b", 1)}}.play(t, l, nil, true)
 	if !slices.Equal(victims, []string{"low"}) {
@@ -127,8 +126,8 @@ func TestOwnPodsOfHigherPriorityStay(t *testing.T) {
 // pods are preempted for that, unless the node keeps refusing.
 func TestRoomThatWasMadeIsWaitedFor(t *testing.T) {
 	low, high := pod("low", "1"), pod("high", "1")
-	low.Spec.NodeName, low.Spec.Priority = "b", ptr.To[int32](0)
-	high.Spec.Priority, high.Status.NominatedNodeName = ptr.To[int32](100), "a"
+	low.Spec.NodeName, low.Spec.Priority = "b", new(int32(0))
+	high.Spec.Priority, high.Status.NominatedNodeName = new(int32(100)), "a"
 	l := newLeader(node("a", "1"), node("b", "1"), low, high)
 	victims, _ := others{}.play(t, l, nil, true)
 	if refusals := l.surprises["a"]; refusals != maxSurprises || !slices.Equal(victims, []string{"low"}) {

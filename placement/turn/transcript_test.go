@@ -14,7 +14,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"shoal/placement"
 	"shoal/placement/internal/world"
@@ -184,7 +183,7 @@ func objectOf(t *testing.T, words []string, at time.Time) placement.Object {
 		return &appsv1.ReplicaSet{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: name, UID: types.UID(name), ResourceVersion: "1", Generation: 1},
 			Spec: appsv1.ReplicaSetSpec{
-				Replicas: ptr.To(replicas), Selector: &metav1.LabelSelector{MatchLabels: labels},
+				Replicas: new(replicas), Selector: &metav1.LabelSelector{MatchLabels: labels},
 				Template: corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: pod("", "1").Spec},
 			},
 		}

@@ -12,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"shoal/placement"
 	"shoal/placement/repair"
@@ -204,7 +203,7 @@ func claim(name, class string) *corev1.PersistentVolumeClaim {
 
 func class(name, provisioner string) *storagev1.StorageClass {
 	return &storagev1.StorageClass{
-		ObjectMeta: metav1.ObjectMeta{Name: name}, Provisioner: provisioner, VolumeBindingMode: ptr.To(storagev1.VolumeBindingWaitForFirstConsumer),
+		ObjectMeta: metav1.ObjectMeta{Name: name}, Provisioner: provisioner, VolumeBindingMode: new(storagev1.VolumeBindingWaitForFirstConsumer),
 	}
 }
 
@@ -296,7 +295,7 @@ func TestABacklogIsTakenInRounds(t *testing.T) {
 	const hopeless, others = 2*MaxWaiting + 7, MaxWaiting + 9
 	for i := range hopeless {
 		p := pod(fmt.Sprint("hopeless-", i), "200000")
-		p.Spec.Priority = ptr.To[int32](10)
+		p.Spec.Priority = new(int32(10))
 		l.Learn(p, false)
 	}
 	for i := range others {
@@ -306,7 +305,7 @@ func TestABacklogIsTakenInRounds(t *testing.T) {
 	for turns := 0; l.Dirty(); turns++ {
 		if turns == 1 {
 			late := pod("late", "1")
-			late.Spec.Priority = ptr.To[int32](20)
+			late.Spec.Priority = new(int32(20))
 			l.Learn(late, false)
 		}
 		if turns > 20 {
@@ -343,9 +342,9 @@ func TestABacklogIsTakenInRounds(t *testing.T) {
 
 func TestPreemption(t *testing.T) {
 	low := pod("low", "900m")
-	low.Spec.NodeName, low.Spec.Priority = "a", ptr.To[int32](0)
+	low.Spec.NodeName, low.Spec.Priority = "a", new(int32(0))
 	high := pod("high", "900m")
-	high.Spec.Priority, high.Generation = ptr.To[int32](100), 3
+	high.Spec.Priority, high.Generation = new(int32(100)), 3
 	l := newLeader(node("a", "1"), low, high)
 	decision := schedule.Decision{
 		Pod: high, Unschedulable: &schedule.Unschedulable{Nodes: 1, Message: "0/1 nodes are available"},
@@ -373,7 +372,7 @@ func TestPreemption(t *testing.T) {
 	}
 	// Once the nomination is stored and the victim is terminating, nothing more is written.
 	going := low.DeepCopy()
-	going.DeletionTimestamp = ptr.To(metav1.NewTime(now))
+	going.DeletionTimestamp = new(metav1.NewTime(now))
 	waits := high.DeepCopy()
 	waits.Status.NominatedNodeName = "a"
 	decision.Pod, decision.Preempt.Victims = waits, []*corev1.Pod{going}

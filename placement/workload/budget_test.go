@@ -11,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 
 	"shoal/placement"
 )
@@ -51,18 +50,24 @@ func TestBudgets(t *testing.T) {
 		edit func(*policyv1.PodDisruptionBudget)
 		want string
 	}{
-		{"min", func(b *policyv1.PodDisruptionBudget) { b.Spec.MinAvailable = ptr.To(intstr.FromInt32(8)) }, "10 of 10 healthy, 8 wanted, 2 may go: SufficientPods"},
-		{"min share", func(b *policyv1.PodDisruptionBudget) { b.Spec.MinAvailable = ptr.To(intstr.FromString("75%")) }, "10 of 10 healthy, 8 wanted, 2 may go: SufficientPods"},
-		{"max", func(b *policyv1.PodDisruptionBudget) { b.Spec.MaxUnavailable = ptr.To(intstr.FromInt32(3)) }, "10 of 10 healthy, 7 wanted, 3 may go: SufficientPods"},
-		{"max share", func(b *policyv1.PodDisruptionBudget) { b.Spec.MaxUnavailable = ptr.To(intstr.FromString("25%")) }, "10 of 10 healthy, 7 wanted, 3 may go: SufficientPods"},
-		{"none", func(b *policyv1.PodDisruptionBudget) { b.Spec.MaxUnavailable = ptr.To(intstr.FromInt32(0)) }, "10 of 10 healthy, 10 wanted, 0 may go: InsufficientPods"},
+		{"min", func(b *policyv1.PodDisruptionBudget) { b.Spec.MinAvailable = new(intstr.FromInt32(8)) },
+			"10 of 10 healthy, 8 wanted, 2 may go: SufficientPods"},
+		{"min share", func(b *policyv1.PodDisruptionBudget) { b.Spec.MinAvailable = new(intstr.FromString("75%")) },
+			"10 of 10 healthy, 8 wanted, 2 may go: SufficientPods"},
+		{"max", func(b *policyv1.PodDisruptionBudget) { b.Spec.MaxUnavailable = new(intstr.FromInt32(3)) },
+			"10 of 10 healthy, 7 wanted, 3 may go: SufficientPods"},
+		{"max share", func(b *policyv1.PodDisruptionBudget) { b.Spec.MaxUnavailable = new(intstr.FromString("25%")) },
+			"10 of 10 healthy, 7 wanted, 3 may go: SufficientPods"},
+		{"none", func(b *policyv1.PodDisruptionBudget) { b.Spec.MaxUnavailable = new(intstr.FromInt32(0)) },
+			"10 of 10 healthy, 10 wanted, 0 may go: InsufficientPods"},
 		{"everybody", func(b *policyv1.PodDisruptionBudget) {
-			b.Spec.Selector, b.Spec.MinAvailable = &metav1.LabelSelector{}, ptr.To(intstr.FromInt32(1))
+			b.Spec.Selector, b.Spec.MinAvailable = &metav1.LabelSelector{}, new(intstr.FromInt32(1))
 		}, "10 of 10 healthy, 1 wanted, 9 may go: SufficientPods"},
 		{"nobody", func(b *policyv1.PodDisruptionBudget) {
-			b.Spec.Selector, b.Spec.MinAvailable = nil, ptr.To(intstr.FromInt32(1))
+			b.Spec.Selector, b.Spec.MinAvailable = nil, new(intstr.FromInt32(1))
 		}, "0 of 0 healthy, 1 wanted, 0 may go: InsufficientPods"},
-		{"nonsense", func(b *policyv1.PodDisruptionBudget) { b.Spec.MinAvailable = ptr.To(intstr.FromString("x")) }, "0 of 0 healthy, 0 wanted, 0 may go: SyncFailed"},
+		{"nonsense", func(b *policyv1.PodDisruptionBudget) { b.Spec.MinAvailable = new(intstr.FromString("x")) },
+			"0 of 0 healthy, 0 wanted, 0 may go: SyncFailed"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			if got := newBudgets(t, test.edit).guard(); got != test.want {
@@ -74,7 +79,7 @@ func TestBudgets(t *testing.T) {
 
 // TestBudgetFollows: unhealthy pods, evictions in progress and the size of the Deployment all take effect at once.
 func TestBudgetFollows(t *testing.T) {
-	c := newBudgets(t, func(b *policyv1.PodDisruptionBudget) { b.Spec.MaxUnavailable = ptr.To(intstr.FromInt32(3)) })
+	c := newBudgets(t, func(b *policyv1.PodDisruptionBudget) { b.Spec.MaxUnavailable = new(intstr.FromInt32(3)) })
 	c.guard()
 	c.View.TakeDirty()
 	c.Run(c.Pods("default")[0], false)
@@ -108,11 +113,11 @@ func TestBudgetFollows(t *testing.T) {
 
 // TestBudgetOverPodsWithoutSize: the expected number of pods is unknown if no scalable workload owns them.
 func TestBudgetOverPodsWithoutSize(t *testing.T) {
-	c := newBudgets(t, func(b *policyv1.PodDisruptionBudget) { b.Spec.MaxUnavailable = ptr.To(intstr.FromInt32(3)) })
+	c := newBudgets(t, func(b *policyv1.PodDisruptionBudget) { b.Spec.MaxUnavailable = new(intstr.FromInt32(3)) })
 	c.guard()
 	p := &corev1.Pod{}
 	p.Name, p.Namespace, p.Labels = "daemon", "default", map[string]string{"app": "web"}
-	p.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: placement.KindDaemonSet, Name: "d", UID: "d", Controller: ptr.To(true)}}
+	p.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: placement.KindDaemonSet, Name: "d", UID: "d", Controller: new(true)}}
 	c.Put(p)
 	if got := c.guard(); got != "10 of 10 healthy, 7 wanted, 0 may go: SyncFailed" {
 		t.Error(got)
@@ -122,14 +127,16 @@ func TestBudgetOverPodsWithoutSize(t *testing.T) {
 // TestBudgetOverACustomResource: the expected number of pods is the owner's scale, not the number of existing pods.
 func TestBudgetOverACustomResource(t *testing.T) {
 	c := newBudgets(t, func(b *policyv1.PodDisruptionBudget) {
-		b.Spec.Selector, b.Spec.MaxUnavailable = &metav1.LabelSelector{MatchLabels: map[string]string{"app": "db"}}, ptr.To(intstr.FromInt32(1))
+		b.Spec.Selector, b.Spec.MaxUnavailable = &metav1.LabelSelector{MatchLabels: map[string]string{"app": "db"}}, new(intstr.FromInt32(1))
 	})
 	// The owner has the name of a built-in kind, but another group.
 	owner := placement.Scaled{Namespace: "default", APIVersion: "example.com/v1", Kind: placement.KindStatefulSet, Name: "db", UID: "db-uid"}
 	for i := range 3 {
 		p := &corev1.Pod{}
 		p.Name, p.Namespace, p.Labels = fmt.Sprint("db-", i), "default", map[string]string{"app": "db"}
-		p.OwnerReferences = []metav1.OwnerReference{{APIVersion: owner.APIVersion, Kind: owner.Kind, Name: owner.Name, UID: owner.UID, Controller: ptr.To(true)}}
+		p.OwnerReferences = []metav1.OwnerReference{{
+			APIVersion: owner.APIVersion, Kind: owner.Kind, Name: owner.Name, UID: owner.UID, Controller: new(true),
+		}}
 		c.Put(p)
 		c.Run(p, true)
 	}
@@ -158,10 +165,10 @@ func TestBudgetOverACustomResource(t *testing.T) {
 
 // TestBudgetOverHugeDeployments: sizes whose sum overflows allow no disruption.
 func TestBudgetOverHugeDeployments(t *testing.T) {
-	c := newBudgets(t, func(b *policyv1.PodDisruptionBudget) { b.Spec.MaxUnavailable = ptr.To(intstr.FromInt32(3)) })
+	c := newBudgets(t, func(b *policyv1.PodDisruptionBudget) { b.Spec.MaxUnavailable = new(intstr.FromInt32(3)) })
 	for i := range 4 {
 		rs := &appsv1.ReplicaSet{}
-		rs.Name, rs.Namespace, rs.UID, rs.Spec.Replicas = fmt.Sprint("huge", i), "default", types.UID(fmt.Sprint("huge", i)), ptr.To[int32](1<<30)
+		rs.Name, rs.Namespace, rs.UID, rs.Spec.Replicas = fmt.Sprint("huge", i), "default", types.UID(fmt.Sprint("huge", i)), new(int32(1<<30))
 		c.Put(rs)
 		p := &corev1.Pod{}
 		p.Name, p.Namespace, p.Labels = rs.Name, "default", map[string]string{"app": "web"}

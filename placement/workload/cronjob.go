@@ -153,7 +153,7 @@ func (c *cronJob) start() error {
 		c.tell(corev1.EventTypeNormal, "SuccessfulCreate", "Created job %v", name)
 		c.plan.Add(placement.Change{Verb: placement.Create, Object: job})
 	}
-	c.want.Status.LastScheduleTime = ptr.To(metav1.NewTime(due))
+	c.want.Status.LastScheduleTime = new(metav1.NewTime(due))
 	if finishedCondition(job) == nil {
 		c.want.Status.Active = append(c.want.Status.Active, corev1.ObjectReference{
 			Kind: placement.KindJob, APIVersion: jobKind.GroupVersion().String(), Namespace: job.Namespace, Name: job.Name, UID: job.UID,
@@ -299,7 +299,7 @@ func (c *cronJob) delete(j *batchv1.Job) {
 	c.deleted[j.UID] = true
 	c.want.Status.Active = slices.DeleteFunc(c.want.Status.Active, func(r corev1.ObjectReference) bool { return r.UID == j.UID })
 	c.plan.Add(placement.Change{
-		Verb: placement.Delete, Object: j, UID: j.UID, Propagation: ptr.To(metav1.DeletePropagationBackground),
+		Verb: placement.Delete, Object: j, UID: j.UID, Propagation: new(metav1.DeletePropagationBackground),
 		Events: []placement.Event{{
 			Regarding: c.seen, Type: corev1.EventTypeNormal, Reason: "SuccessfulDelete", Message: "Deleted job " + j.Name, Component: cronJobComponent,
 		}},

@@ -12,7 +12,6 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -30,8 +29,8 @@ func newCrons(t fataler, schedule string, edits ...func(*batchv1.CronJob)) crons
 	c := &batchv1.CronJob{}
 	c.Name, c.Namespace, c.UID = "tick", "default", "cron-uid"
 	c.Spec = batchv1.CronJobSpec{
-		Schedule: schedule, ConcurrencyPolicy: batchv1.AllowConcurrent, Suspend: ptr.To(false),
-		SuccessfulJobsHistoryLimit: ptr.To[int32](3), FailedJobsHistoryLimit: ptr.To[int32](1), JobTemplate: batchv1.JobTemplateSpec{Spec: makeJob().Spec},
+		Schedule: schedule, ConcurrencyPolicy: batchv1.AllowConcurrent, Suspend: new(false),
+		SuccessfulJobsHistoryLimit: new(int32(3)), FailedJobsHistoryLimit: new(int32(1)), JobTemplate: batchv1.JobTemplateSpec{Spec: makeJob().Spec},
 	}
 	c.Spec.JobTemplate.Labels, c.Spec.JobTemplate.Annotations = map[string]string{"l": "1"}, map[string]string{"a": "2"}
 	for _, edit := range edits {
@@ -92,7 +91,7 @@ func (w crons) finish(how batchv1.JobConditionType) {
 		if finishedCondition(j) == nil {
 			j = j.DeepCopy()
 			j.Status.Conditions = []batchv1.JobCondition{{Type: how, Status: corev1.ConditionTrue}}
-			j.Status.StartTime, j.Status.CompletionTime = &j.CreationTimestamp, ptr.To(metav1.NewTime(w.Now))
+			j.Status.StartTime, j.Status.CompletionTime = &j.CreationTimestamp, new(metav1.NewTime(w.Now))
 			w.Put(j)
 		}
 	}
@@ -129,7 +128,7 @@ func TestCronJobTimes(t *testing.T) {
 
 // A nightly CronJob runs once a day through six changes of daylight saving time and a leap day, and leaves only its history.
 func TestCronJobOfThreeYears(t *testing.T) {
-	w := newCrons(t, "0 4 * * *", func(c *batchv1.CronJob) { c.Spec.TimeZone = ptr.To("Europe/Berlin") })
+	w := newCrons(t, "0 4 * * *", func(c *batchv1.CronJob) { c.Spec.TimeZone = new("Europe/Berlin") })
 	w.Now = w.rest()
 	first := w.Now.UTC()
 	for day := range 3 * 365 {
@@ -203,7 +202,7 @@ func TestCronJobHistoryAndSuspension(t *testing.T) {
 		t.Errorf("%d jobs are kept, want 3 complete and 1 failed", n)
 	}
 	c := w.cron().DeepCopy()
-	c.Spec.Suspend = ptr.To(true)
+	c.Spec.Suspend = new(true)
 	w.Put(c)
 	w.Now = w.Now.Add(time.Hour)
 	if again := w.rest(); !again.IsZero() || w.View.Jobs.Len() != 4 {
@@ -221,10 +220,10 @@ func TestCronJobMissedStarts(t *testing.T) {
 	if w := late(func(*batchv1.CronJob) {}); w.View.Jobs.Len() != 1 || !slices.ContainsFunc(w.Events, func(e string) bool { return e[:18] == "TooManyMissedTimes" }) {
 		t.Errorf("%d jobs, events %q", w.View.Jobs.Len(), w.Events)
 	}
-	if w := late(func(c *batchv1.CronJob) { c.Spec.StartingDeadlineSeconds = ptr.To[int64](600) }); w.View.Jobs.Len() != 0 {
+	if w := late(func(c *batchv1.CronJob) { c.Spec.StartingDeadlineSeconds = new(int64(600)) }); w.View.Jobs.Len() != 0 {
 		t.Errorf("%d jobs after the deadline", w.View.Jobs.Len())
 	}
-	if w := late(func(c *batchv1.CronJob) { c.Spec.StartingDeadlineSeconds = ptr.To[int64](1800) }); w.View.Jobs.Len() != 1 {
+	if w := late(func(c *batchv1.CronJob) { c.Spec.StartingDeadlineSeconds = new(int64(1800)) }); w.View.Jobs.Len() != 1 {
 		t.Errorf("%d jobs before the deadline", w.View.Jobs.Len())
 	}
 	// A very old status must not cause a long count of missed runs.
@@ -250,7 +249,7 @@ func TestANewScheduleBeginsNow(t *testing.T) {
 	w.Now = time.Date(2026, 11, 2, 18, 0, 0, 0, time.UTC)
 	c := w.cron().DeepCopy()
 	c.Spec.Schedule = "0 12 * * *"
-	c.ManagedFields = []metav1.ManagedFieldsEntry{{Time: ptr.To(metav1.NewTime(w.Now))}} // as the API does
+	c.ManagedFields = []metav1.ManagedFieldsEntry{{Time: new(metav1.NewTime(w.Now))}} // as the API does
 	w.Put(c)
 	if again, want := w.rest(), w.Now.Add(18*time.Hour); w.View.Jobs.Len() != 1 || !again.Equal(want) {
 		t.Errorf("%d jobs, asks again at %s, want the one of midnight and %s", w.View.Jobs.Len(), again, want)
@@ -264,7 +263,7 @@ func TestANewScheduleBeginsNow(t *testing.T) {
 
 // TestHugeDeadlinesAreNone: a number of seconds that overflows a Duration means no deadline.
 func TestHugeDeadlinesAreNone(t *testing.T) {
-	w := newCrons(t, "* * * * *", func(c *batchv1.CronJob) { c.Spec.StartingDeadlineSeconds = ptr.To[int64](math.MaxInt64 / 1000) })
+	w := newCrons(t, "* * * * *", func(c *batchv1.CronJob) { c.Spec.StartingDeadlineSeconds = new(int64(math.MaxInt64 / 1000)) })
 	w.Now = w.Now.Add(time.Hour)
 	w.rest()
 	if w.View.Jobs.Len() != 1 {
@@ -280,7 +279,7 @@ func TestCronJobSaysWhyNothingStarts(t *testing.T) {
 	}{
 		{"nonsense", "UnparseableSchedule: unparseable schedule: \"nonsense\" : ", func(*batchv1.CronJob) {}},
 		{"TZ=0", "UnparseableSchedule: unparseable schedule: \"TZ=0\"", func(*batchv1.CronJob) {}},
-		{"* * * * *", "UnknownTimeZone: invalid timeZone: \"Mars/Olympus\": ", func(c *batchv1.CronJob) { c.Spec.TimeZone = ptr.To("Mars/Olympus") }},
+		{"* * * * *", "UnknownTimeZone: invalid timeZone: \"Mars/Olympus\": ", func(c *batchv1.CronJob) { c.Spec.TimeZone = new("Mars/Olympus") }},
 		{"0 0 31 2 *", "InvalidSchedule: ", func(*batchv1.CronJob) {}},
 		{"0 * * * *", "JobAlreadyActive: Not starting job because prior execution is running and concurrency policy is Forbid", func(c *batchv1.CronJob) {
 			c.Spec.ConcurrencyPolicy = batchv1.ForbidConcurrent

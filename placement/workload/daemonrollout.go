@@ -7,7 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 
 	"shoal/placement"
 )
@@ -155,7 +154,7 @@ func (d *daemonSet) writeStatus() {
 		}, func(c appsv1.DaemonSetCondition) bool { return c.Type == replicaFailure }),
 	}
 	if d.collisions > 0 {
-		want.Status.CollisionCount = ptr.To(d.collisions)
+		want.Status.CollisionCount = new(d.collisions)
 	}
 	for i := range d.nodes {
 		d.count(&want.Status, &d.nodes[i])

@@ -8,7 +8,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 )
 
 func (w daemons) use(image string) {
@@ -20,7 +19,7 @@ func (w daemons) use(image string) {
 // TestRolloutsEndNoDaemonThatNothingReplaces: if no node may get a new pod, a percentage of the nodes is zero, and a rollout deletes no pod.
 func TestRolloutsEndNoDaemonThatNothingReplaces(t *testing.T) {
 	w := newDaemons(t, makeDaemonSet(func(d *appsv1.DaemonSet) {
-		d.Spec.UpdateStrategy.RollingUpdate.MaxUnavailable = ptr.To(intstr.FromString("50%"))
+		d.Spec.UpdateStrategy.RollingUpdate.MaxUnavailable = new(intstr.FromString("50%"))
 	}), 3)
 	w.settle()
 	for i := range 3 {

@@ -310,7 +310,7 @@ func (d *daemonSet) rolling() *appsv1.RollingUpdateDaemonSet {
 	if r := d.seen.Spec.UpdateStrategy.RollingUpdate; r != nil && d.seen.Spec.UpdateStrategy.Type == appsv1.RollingUpdateDaemonSetStrategyType {
 		return r
 	}
-	return &appsv1.RollingUpdateDaemonSet{MaxUnavailable: ptr.To(intstr.FromInt32(0))}
+	return &appsv1.RollingUpdateDaemonSet{MaxUnavailable: new(intstr.FromInt32(0))}
 }
 
 // scaled resolves a number or a percentage of the desired pods, rounded up. An invalid value is 0.

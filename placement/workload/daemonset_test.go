@@ -26,10 +26,10 @@ func makeDaemonSet(edits ...func(*appsv1.DaemonSet)) *appsv1.DaemonSet {
 	d := &appsv1.DaemonSet{}
 	d.Name, d.Namespace, d.UID = "agent", "default", "daemon-uid"
 	d.Spec = appsv1.DaemonSetSpec{
-		Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "agent"}}, RevisionHistoryLimit: ptr.To[int32](2),
+		Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "agent"}}, RevisionHistoryLimit: new(int32(2)),
 		UpdateStrategy: appsv1.DaemonSetUpdateStrategy{
 			Type:          appsv1.RollingUpdateDaemonSetStrategyType,
-			RollingUpdate: &appsv1.RollingUpdateDaemonSet{MaxUnavailable: ptr.To(intstr.FromInt32(1)), MaxSurge: ptr.To(intstr.FromInt32(0))},
+			RollingUpdate: &appsv1.RollingUpdateDaemonSet{MaxUnavailable: new(intstr.FromInt32(1)), MaxSurge: new(intstr.FromInt32(0))},
 		},
 	}
 	d.Spec.Template.Labels = map[string]string{"app": "agent"}
@@ -325,7 +325,9 @@ func TestDaemonRolloutKeepsItsBounds(t *testing.T) {
 			surge, unavailable = unavailable, 0
 		}
 		set := makeDaemonSet(func(d *appsv1.DaemonSet) {
-			d.Spec.UpdateStrategy.RollingUpdate = &appsv1.RollingUpdateDaemonSet{MaxUnavailable: ptr.To(intstr.FromInt(unavailable)), MaxSurge: ptr.To(intstr.FromInt(surge))}
+			d.Spec.UpdateStrategy.RollingUpdate = &appsv1.RollingUpdateDaemonSet{
+				MaxUnavailable: new(intstr.FromInt(unavailable)), MaxSurge: new(intstr.FromInt(surge)),
+			}
 		})
 		nodes := rapid.IntRange(1, 6).Draw(t, "nodes")
 		w := newDaemons(t, set, nodes)

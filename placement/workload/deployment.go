@@ -111,7 +111,7 @@ func (r *rollout) findSets() {
 			o.adopt(want)
 		}
 		if want.Spec.Replicas == nil {
-			want.Spec.Replicas = ptr.To[int32](1)
+			want.Spec.Replicas = new(int32(1))
 		}
 		set := &replicaSet{seen: rs, want: want, pods: newReplicaSetPods(want)}
 		set.pods.claimPods(r.view, r.plan)

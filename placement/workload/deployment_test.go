@@ -127,7 +127,7 @@ func TestRevisionsAndUndo(t *testing.T) {
 
 func TestHistoryLimit(t *testing.T) {
 	d := one("v0")
-	d.Spec.RevisionHistoryLimit = ptr.To[int32](2)
+	d.Spec.RevisionHistoryLimit = new(int32(2))
 	c := newCluster(t, d)
 	for i := range 6 {
 		c.edit(func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Image = fmt.Sprintf("v%d", i) })
@@ -258,7 +258,7 @@ func TestReturningAfterAPauseIsProgress(t *testing.T) {
 	for _, template := range []string{"v1", "v2", "v3"} {
 		change(image(template))
 	}
-	change(func(d *appsv1.Deployment) { d.Spec.Replicas = ptr.To[int32](6) })
+	change(func(d *appsv1.Deployment) { d.Spec.Replicas = new(int32(6)) })
 	change(func(d *appsv1.Deployment) { d.Spec.Paused = true })
 	change(func(d *appsv1.Deployment) { d.Spec.Paused = false })
 	if got := c.condition(appsv1.DeploymentProgressing); got != "Unknown DeploymentResumed" {
@@ -284,7 +284,7 @@ func TestPause(t *testing.T) {
 	if got := c.condition(appsv1.DeploymentProgressing); got != "Unknown DeploymentPaused" {
 		t.Errorf("paused: %s", got)
 	}
-	c.edit(func(d *appsv1.Deployment) { d.Spec.Replicas = ptr.To[int32](5) })
+	c.edit(func(d *appsv1.Deployment) { d.Spec.Replicas = new(int32(5)) })
 	c.settle()
 	if active, _ := c.counts(); active != 5 {
 		t.Errorf("%d pods after scaling while paused", active)
@@ -354,7 +354,7 @@ func TestFailureIsShown(t *testing.T) {
 // TestWaitingPodsAreBounded: the number of unschedulable pods is limited, and the set reports that.
 func TestWaitingPodsAreBounded(t *testing.T) {
 	d := one("v1")
-	d.Spec.Replicas = ptr.To[int32](1_000_000)
+	d.Spec.Replicas = new(int32(1_000_000))
 	c := newCluster(t, d)
 	for range 5 {
 		c.plan()
@@ -371,7 +371,7 @@ func TestHashCollision(t *testing.T) {
 	c := newCluster(t, one("v1"))
 	foreign := &appsv1.ReplicaSet{}
 	foreign.Name, foreign.Namespace = setName("web", templateHash(&one("v1").Spec.Template, nil)), "default"
-	foreign.Spec.Replicas = ptr.To[int32](0)
+	foreign.Spec.Replicas = new(int32(0))
 	foreign.Spec.Selector = &metav1.LabelSelector{MatchLabels: map[string]string{"app": "other"}}
 	c.Put(foreign)
 	c.settle()
@@ -383,7 +383,7 @@ func TestHashCollision(t *testing.T) {
 
 func TestAMillionReplicasAreBoundedWork(t *testing.T) {
 	d := one("v1")
-	d.Spec.Replicas = ptr.To[int32](1_000_000)
+	d.Spec.Replicas = new(int32(1_000_000))
 	c := newCluster(t, d)
 	if plan := PlanDeployment(c.View, c.deployment(), c.Now); len(plan.Changes) != maxBurst+2 {
 		t.Errorf("%d changes in one plan", len(plan.Changes))

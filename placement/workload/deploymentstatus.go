@@ -77,7 +77,7 @@ func (r *rollout) sumSets() {
 			s.UpdatedReplicas = set.want.Status.Replicas
 		}
 	}
-	s.TerminatingReplicas = ptr.To(terminating)
+	s.TerminatingReplicas = new(terminating)
 	s.UnavailableReplicas = max(r.totalSize()-s.AvailableReplicas, 0)
 }
 

@@ -36,12 +36,12 @@ func fieldsOf(path string, of reflect.Type, add func(string)) {
 		add(path)
 		return
 	}
-	for i := range of.NumField() {
-		name, _, _ := strings.Cut(of.Field(i).Tag.Get("json"), ",")
+	for field := range of.Fields() {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 		switch name {
 		case "metadata", "":
 		default:
-			fieldsOf(path+"."+name, of.Field(i).Type, add)
+			fieldsOf(path+"."+name, field.Type, add)
 		}
 	}
 }

@@ -141,9 +141,9 @@ func (h *history) of(v *placement.View, plan *placement.Plan, template *corev1.P
 	if n := len(h.revisions); n > 0 && holds(h.revisions[n-1], template, data) {
 		return h.revisions[n-1], nil
 	}
-	for i := len(h.revisions) - 1; i >= 0; i-- {
-		if bytes.Equal(h.revisions[i].Data.Raw, data) {
-			return h.renumber(plan, h.revisions[i]), nil
+	for _, revision := range slices.Backward(h.revisions) {
+		if bytes.Equal(revision.Data.Raw, data) {
+			return h.renumber(plan, revision), nil
 		}
 	}
 	return h.create(v, plan, template, data, collisions, name(data)), nil

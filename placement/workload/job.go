@@ -155,11 +155,11 @@ func expire(seen *batchv1.Job, ended *batchv1.JobCondition, plan *placement.Plan
 	}
 	plan.Add(placement.Change{
 		Verb: placement.Delete, Object: seen, UID: seen.UID, ResourceVersion: seen.ResourceVersion,
-		Propagation: ptr.To(metav1.DeletePropagationForeground),
+		Propagation: new(metav1.DeletePropagationForeground),
 	})
 }
 
-func (j *job) time() *metav1.Time { return ptr.To(metav1.NewTime(j.now)) }
+func (j *job) time() *metav1.Time { return new(metav1.NewTime(j.now)) }
 
 func (j *job) suspended() bool { return ptr.Deref(j.seen.Spec.Suspend, false) }
 
@@ -333,7 +333,7 @@ func (j *job) countPods() {
 		done = done.with(completed...)
 		s.Succeeded, s.CompletedIndexes = int32(done.total()), done.String()
 		if j.perIndex() {
-			s.FailedIndexes = ptr.To(j.lost.String())
+			s.FailedIndexes = new(j.lost.String())
 		}
 	}
 	for _, p := range j.pods {
@@ -375,7 +375,7 @@ func (j *job) letGo() {
 // writeStatus computes the status that results from the plan.
 func (j *job) writeStatus() {
 	s := &j.want.Status
-	s.Active, s.Ready, s.Terminating = j.active, ptr.To(j.ready), ptr.To(j.stopping)
+	s.Active, s.Ready, s.Terminating = j.active, new(j.ready), new(j.stopping)
 	s.Conditions = withFailure(s.Conditions, j.failure, batchv1.JobCondition{
 		Type: replicaFailure, Status: corev1.ConditionTrue, LastProbeTime: metav1.NewTime(j.now), LastTransitionTime: metav1.NewTime(j.now),
 		Reason: failedCreate, Message: j.failure,

@@ -11,7 +11,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -52,7 +51,7 @@ func (w ourJobs) conditions() string {
 }
 
 func TestAnUnknownCompletionModeIsSaid(t *testing.T) {
-	w := newJobs(t, makeJob(func(j *batchv1.Job) { j.Spec.CompletionMode = ptr.To[batchv1.CompletionMode]("Shuffled") }))
+	w := newJobs(t, makeJob(func(j *batchv1.Job) { j.Spec.CompletionMode = new(batchv1.CompletionMode("Shuffled")) }))
 	w.rest()
 	if want := []string{"UnknownCompletionMode: Skipped Job sync because completion mode is unknown"}; len(w.pods()) > 0 || !slices.Equal(w.Events, want) {
 		t.Errorf("%d pods, events %q", len(w.pods()), w.Events)
@@ -61,7 +60,7 @@ func TestAnUnknownCompletionModeIsSaid(t *testing.T) {
 
 func TestIndexedJobRuns(t *testing.T) {
 	w := newJobs(t, makeJob(func(j *batchv1.Job) {
-		j.Spec.Completions, j.Spec.Parallelism, j.Spec.CompletionMode = ptr.To[int32](3), ptr.To[int32](2), ptr.To(batchv1.IndexedCompletion)
+		j.Spec.Completions, j.Spec.Parallelism, j.Spec.CompletionMode = new(int32(3)), new(int32(2)), new(batchv1.IndexedCompletion)
 	}))
 	w.rest()
 	pods := w.pods()
@@ -90,7 +89,7 @@ func TestIndexedJobRuns(t *testing.T) {
 
 // TestJobBackoffDoubles: the plan's wake-up delay doubles with each consecutive failure.
 func TestJobBackoffDoubles(t *testing.T) {
-	w := newJobs(t, makeJob(func(j *batchv1.Job) { j.Spec.BackoffLimit = ptr.To[int32](3) }))
+	w := newJobs(t, makeJob(func(j *batchv1.Job) { j.Spec.BackoffLimit = new(int32(3)) }))
 	w.rest()
 	for _, want := range []time.Duration{10 * time.Second, 20 * time.Second, 40 * time.Second} {
 		failed := w.Now
@@ -124,7 +123,7 @@ func TestClockSetBack(t *testing.T) {
 }
 
 func TestJobGoesAfterItsTimeToLive(t *testing.T) {
-	w := newJobs(t, makeJob(func(j *batchv1.Job) { j.Spec.TTLSecondsAfterFinished = ptr.To[int32](100) }))
+	w := newJobs(t, makeJob(func(j *batchv1.Job) { j.Spec.TTLSecondsAfterFinished = new(int32(100)) }))
 	w.rest()
 	w.end(0)
 	ended := w.Now
@@ -141,7 +140,7 @@ func TestJobGoesAfterItsTimeToLive(t *testing.T) {
 
 // TestPodsOfAJobThatIsGone: no Job counts these pods any more, so no finalizer may keep them.
 func TestPodsOfAJobThatIsGone(t *testing.T) {
-	w := newJobs(t, makeJob(func(j *batchv1.Job) { j.Spec.Parallelism = ptr.To[int32](3) }))
+	w := newJobs(t, makeJob(func(j *batchv1.Job) { j.Spec.Parallelism = new(int32(3)) }))
 	w.rest()
 	w.Remove(w.job())
 	if !slices.Contains(w.View.TakeDirty(), placement.Ref{Kind: placement.KindJob, NamespacedName: keyOf(makeJob())}) {
@@ -154,7 +153,7 @@ func TestPodsOfAJobThatIsGone(t *testing.T) {
 }
 
 func TestForeignJobsAreLeftAlone(t *testing.T) {
-	w := newJobs(t, makeJob(func(j *batchv1.Job) { j.Spec.ManagedBy = ptr.To("example.com/queue") }))
+	w := newJobs(t, makeJob(func(j *batchv1.Job) { j.Spec.ManagedBy = new("example.com/queue") }))
 	if plan := w.plan(); len(plan.Changes) != 0 {
 		t.Errorf("%d changes", len(plan.Changes))
 	}
@@ -162,7 +161,7 @@ func TestForeignJobsAreLeftAlone(t *testing.T) {
 
 // TestUncountedPodsOfUpstreamAreCounted: a Job that upstream's controller has worked on goes on without losing or doubling a count.
 func TestUncountedPodsOfUpstreamAreCounted(t *testing.T) {
-	w := newJobs(t, makeJob(func(j *batchv1.Job) { j.Spec.Completions = ptr.To[int32](5) }))
+	w := newJobs(t, makeJob(func(j *batchv1.Job) { j.Spec.Completions = new(int32(5)) }))
 	w.rest()
 	w.end(0)
 	w.editJob(func(j *batchv1.Job) {
@@ -176,7 +175,7 @@ func TestUncountedPodsOfUpstreamAreCounted(t *testing.T) {
 
 func TestAMillionIndexes(t *testing.T) {
 	w := newJobs(t, makeJob(func(j *batchv1.Job) {
-		j.Spec.Completions, j.Spec.Parallelism, j.Spec.CompletionMode = ptr.To[int32](1_000_000), ptr.To[int32](1_000_000), ptr.To(batchv1.IndexedCompletion)
+		j.Spec.Completions, j.Spec.Parallelism, j.Spec.CompletionMode = new(int32(1_000_000)), new(int32(1_000_000)), new(batchv1.IndexedCompletion)
 	}))
 	for range 5 {
 		w.plan()

@@ -17,7 +17,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
-	"k8s.io/utils/ptr"
 
 	"shoal/placement"
 	"shoal/placement/internal/world"
@@ -121,7 +120,7 @@ func (u upstreamAPI) remove(action clienttesting.Action) (bool, runtime.Object, 
 	}
 	o := stored.DeepCopyObject().(placement.Object)
 	if o.GetDeletionTimestamp() == nil {
-		o.SetDeletionTimestamp(ptr.To(metav1.NewTime(time.Now().Add(30 * time.Second))))
+		o.SetDeletionTimestamp(new(metav1.NewTime(time.Now().Add(30 * time.Second))))
 	}
 	o.SetResourceVersion(u.version()) // upstream orders events by version, so a deletion needs one too
 	if err := u.client.Tracker().Update(gone.GetResource(), o, "default"); err != nil {
@@ -193,7 +192,7 @@ func (u upstreamAPI) deletePod(name string) {
 func (u upstreamAPI) endPods() {
 	for _, p := range u.pods() {
 		if p.DeletionTimestamp != nil {
-			u.must(u.client.CoreV1().Pods("default").Delete(context.Background(), p.Name, metav1.DeleteOptions{GracePeriodSeconds: ptr.To[int64](0)}))
+			u.must(u.client.CoreV1().Pods("default").Delete(context.Background(), p.Name, metav1.DeleteOptions{GracePeriodSeconds: new(int64(0))}))
 		}
 	}
 }

@@ -29,7 +29,6 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/controller/disruption"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -83,7 +82,7 @@ func genOwned(t *rapid.T, w *world.World, name string, sizes map[string]int32) {
 	switch kind := rapid.SampledFrom([]string{"none", "Deployment", "ReplicaSet", "gone", "ReplicationController", "StatefulSet", "DaemonSet", "Database"}).Draw(t, "kind"); kind {
 	case "Deployment":
 		d := &appsv1.Deployment{ObjectMeta: object, Spec: appsv1.DeploymentSpec{Replicas: &size}}
-		rs := &appsv1.ReplicaSet{ObjectMeta: object, Spec: appsv1.ReplicaSetSpec{Replicas: ptr.To[int32](1)}}
+		rs := &appsv1.ReplicaSet{ObjectMeta: object, Spec: appsv1.ReplicaSetSpec{Replicas: new(int32(1))}}
 		rs.UID, rs.OwnerReferences = "set-"+rs.UID, []metav1.OwnerReference{*metav1.NewControllerRef(d, deploymentKind)}
 		w.Put(d)
 		owner = metav1.NewControllerRef(w.Put(rs), replicaSetKind)
@@ -109,7 +108,7 @@ func genOwned(t *rapid.T, w *world.World, name string, sizes map[string]int32) {
 		p.Spec.NodeName, p.Status.Phase = "n", corev1.PodRunning
 		world.SetReady(p, rapid.IntRange(0, 3).Draw(t, "ready") > 0, w.Now)
 		if rapid.IntRange(0, 5).Draw(t, "ends") == 0 {
-			p.DeletionTimestamp = ptr.To(metav1.NewTime(w.Now))
+			p.DeletionTimestamp = new(metav1.NewTime(w.Now))
 		}
 		w.Put(p)
 	}
@@ -117,7 +116,7 @@ func genOwned(t *rapid.T, w *world.World, name string, sizes map[string]int32) {
 
 func genBudget(t *rapid.T, w *world.World) *policyv1.PodDisruptionBudget {
 	b := &policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Name: "guard", Namespace: "default"}}
-	bound := ptr.To(rapid.SampledFrom([]intstr.IntOrString{
+	bound := new(rapid.SampledFrom([]intstr.IntOrString{
 		intstr.FromInt32(0), intstr.FromInt32(1), intstr.FromInt32(4), intstr.FromString("0%"), intstr.FromString("30%"), intstr.FromString("100%"),
 	}).Draw(t, "bound"))
 	if rapid.Bool().Draw(t, "max") {

@@ -18,7 +18,6 @@ import (
 	"k8s.io/client-go/informers"
 	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/controller/cronjob"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -132,7 +131,7 @@ func playCron(t *rapid.T) {
 	time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(90 * time.Second))) // no comparison at a start time
 	c := newCrons(t, genSchedule(t)).cron().DeepCopy()
 	c.CreationTimestamp = metav1.Time{}
-	c.Spec.TimeZone = ptr.To(genZone(t))
+	c.Spec.TimeZone = new(genZone(t))
 	c.Spec.ConcurrencyPolicy = rapid.SampledFrom([]batchv1.ConcurrencyPolicy{batchv1.AllowConcurrent, batchv1.ForbidConcurrent, batchv1.ReplaceConcurrent}).Draw(t, "policy")
 	ours := ourCrons{crons{world.New(), t}}
 	ours.Now = time.Now()
@@ -174,12 +173,12 @@ func genCronEvent(t *rapid.T) func(cronWorld) {
 	}
 	switch rapid.IntRange(0, 9).Draw(t, "event") {
 	case 0, 1:
-		return edit(func(c *batchv1.CronJob) { c.Spec.Suspend = ptr.To(!*c.Spec.Suspend) })
+		return edit(func(c *batchv1.CronJob) { c.Spec.Suspend = new(!*c.Spec.Suspend) })
 	case 2:
-		deadline := rapid.SampledFrom([]*int64{nil, ptr.To[int64](0), ptr.To[int64](30), ptr.To[int64](200), ptr.To[int64](4000)}).Draw(t, "deadline")
+		deadline := rapid.SampledFrom([]*int64{nil, new(int64(0)), new(int64(30)), new(int64(200)), new(int64(4000))}).Draw(t, "deadline")
 		return edit(func(c *batchv1.CronJob) { c.Spec.StartingDeadlineSeconds = deadline })
 	case 3:
-		limit := rapid.SampledFrom([]*int32{nil, ptr.To[int32](0), ptr.To[int32](2)}).Draw(t, "limit")
+		limit := rapid.SampledFrom([]*int32{nil, new(int32(0)), new(int32(2))}).Draw(t, "limit")
 		return edit(func(c *batchv1.CronJob) {
 			c.Spec.SuccessfulJobsHistoryLimit, c.Spec.FailedJobsHistoryLimit = limit, limit
 		})
@@ -194,10 +193,10 @@ func genCronEvent(t *rapid.T) func(cronWorld) {
 			}
 			j.Status.Conditions = []batchv1.JobCondition{{Type: how, Status: corev1.ConditionTrue}}
 			if started {
-				j.Status.StartTime = ptr.To(metav1.Now())
+				j.Status.StartTime = new(metav1.Now())
 			}
 			if how == batchv1.JobComplete {
-				j.Status.CompletionTime = ptr.To(metav1.Now())
+				j.Status.CompletionTime = new(metav1.Now())
 			}
 			w.putJob(j)
 		})

@@ -20,7 +20,6 @@ import (
 	"k8s.io/client-go/util/flowcontrol"
 	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/controller/daemon"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -198,7 +197,7 @@ func playDaemons(t *rapid.T) {
 		d.Spec.Template.Spec.NodeSelector = map[string]string{"disk": "ssd"}
 		d.Spec.MinReadySeconds = rapid.SampledFrom([]int32{0, 5}).Draw(t, "minReadySeconds")
 		d.Spec.UpdateStrategy = genDaemonStrategy(t, surges)
-		d.Spec.RevisionHistoryLimit = ptr.To[int32](100) // keep all: which old revisions pods still use is random
+		d.Spec.RevisionHistoryLimit = new(int32(100)) // keep all: which old revisions pods still use is random
 	})
 	ours := ourDaemons{newDaemons(t, set, rapid.IntRange(1, 6).Draw(t, "nodes"))}
 	theirs := startUpstreamDaemons(ctx, t, set, ours.nodes())
@@ -241,10 +240,10 @@ func genDaemonStrategy(t *rapid.T, surges bool) appsv1.DaemonSetUpdateStrategy {
 	if rapid.IntRange(0, 4).Draw(t, "strategy") == 0 {
 		return appsv1.DaemonSetUpdateStrategy{Type: appsv1.OnDeleteDaemonSetStrategyType}
 	}
-	bound := ptr.To(rapid.SampledFrom([]intstr.IntOrString{
+	bound := new(rapid.SampledFrom([]intstr.IntOrString{
 		intstr.FromInt32(1), intstr.FromInt32(2), intstr.FromString("10%"), intstr.FromString("60%"), intstr.FromString("100%"),
 	}).Draw(t, "bound"))
-	r := &appsv1.RollingUpdateDaemonSet{MaxUnavailable: bound, MaxSurge: ptr.To(intstr.FromInt32(0))}
+	r := &appsv1.RollingUpdateDaemonSet{MaxUnavailable: bound, MaxSurge: new(intstr.FromInt32(0))}
 	if surges {
 		r.MaxUnavailable, r.MaxSurge = r.MaxSurge, r.MaxUnavailable
 	}

@@ -21,7 +21,6 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/controller/deployment"
 	"k8s.io/kubernetes/pkg/controller/replicaset"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -197,9 +196,9 @@ func playRollout(t *rapid.T) {
 	defer cancel()
 	d := makeDeployment(rapid.Int32Range(0, 6).Draw(t, "size"), "v1", genBound(t, "surge"), genBound(t, "unavailable"))
 	d.Spec.MinReadySeconds = rapid.SampledFrom([]int32{0, 5}).Draw(t, "minReadySeconds")
-	d.Spec.RevisionHistoryLimit = ptr.To[int32](10) // keep all: upstream deletes at random times
+	d.Spec.RevisionHistoryLimit = new(int32(10)) // keep all: upstream deletes at random times
 	if d.Spec.Strategy.RollingUpdate.MaxSurge.String() == "0" && d.Spec.Strategy.RollingUpdate.MaxUnavailable.String() == "0" {
-		d.Spec.Strategy.RollingUpdate.MaxSurge = ptr.To(intstr.FromInt32(1)) // the API refuses two zeros
+		d.Spec.Strategy.RollingUpdate.MaxSurge = new(intstr.FromInt32(1)) // the API refuses two zeros
 	}
 	ours := ourRollouts{cluster{world.New(), t}, new(bool)}
 	ours.Now = time.Now()

@@ -208,7 +208,7 @@ func (u upstreamJobs) editPod(name string, edit func(*corev1.Pod)) {
 func (u upstreamJobs) deletePod(name string) {
 	for _, p := range u.pods() {
 		if p.Name == name && p.DeletionTimestamp == nil {
-			p.DeletionTimestamp = ptr.To(metav1.NewTime(time.Now().Add(30 * time.Second)))
+			p.DeletionTimestamp = new(metav1.NewTime(time.Now().Add(30 * time.Second)))
 			u.put(p)
 		}
 	}
@@ -314,32 +314,32 @@ func playJob(t *rapid.T) {
 
 func genJob(t *rapid.T) *batchv1.Job {
 	j := makeJob()
-	j.Spec.Parallelism = ptr.To(rapid.Int32Range(0, 4).Draw(t, "parallelism"))
-	j.Spec.BackoffLimit = ptr.To(rapid.Int32Range(0, 4).Draw(t, "backoffLimit"))
+	j.Spec.Parallelism = new(rapid.Int32Range(0, 4).Draw(t, "parallelism"))
+	j.Spec.BackoffLimit = new(rapid.Int32Range(0, 4).Draw(t, "backoffLimit"))
 	if rapid.Bool().Draw(t, "has completions") {
-		j.Spec.Completions = ptr.To(rapid.Int32Range(0, 6).Draw(t, "completions"))
+		j.Spec.Completions = new(rapid.Int32Range(0, 6).Draw(t, "completions"))
 	}
 	if rapid.Bool().Draw(t, "indexed") {
-		j.Spec.CompletionMode = ptr.To(batchv1.IndexedCompletion)
+		j.Spec.CompletionMode = new(batchv1.IndexedCompletion)
 		if j.Spec.Completions == nil {
-			j.Spec.Completions = ptr.To[int32](3)
+			j.Spec.Completions = new(int32(3))
 		}
 		if rapid.Bool().Draw(t, "per index") {
-			j.Spec.BackoffLimit, j.Spec.BackoffLimitPerIndex = ptr.To[int32](1<<31-1), ptr.To(rapid.Int32Range(0, 2).Draw(t, "backoffLimitPerIndex"))
-			j.Spec.MaxFailedIndexes = rapid.SampledFrom([]*int32{nil, ptr.To[int32](0), ptr.To[int32](1)}).Draw(t, "maxFailedIndexes")
-			j.Spec.PodReplacementPolicy = ptr.To(batchv1.TerminatingOrFailed)
+			j.Spec.BackoffLimit, j.Spec.BackoffLimitPerIndex = new(int32(1<<31-1)), new(rapid.Int32Range(0, 2).Draw(t, "backoffLimitPerIndex"))
+			j.Spec.MaxFailedIndexes = rapid.SampledFrom([]*int32{nil, new(int32(0)), new(int32(1))}).Draw(t, "maxFailedIndexes")
+			j.Spec.PodReplacementPolicy = new(batchv1.TerminatingOrFailed)
 		}
 		if rapid.IntRange(0, 3).Draw(t, "success policy") == 0 {
 			j.Spec.SuccessPolicy = &batchv1.SuccessPolicy{Rules: []batchv1.SuccessPolicyRule{
-				{SucceededIndexes: ptr.To("0,2-3"), SucceededCount: ptr.To[int32](1)}, {SucceededCount: ptr.To[int32](2)},
+				{SucceededIndexes: new("0,2-3"), SucceededCount: new(int32(1))}, {SucceededCount: new(int32(2))},
 			}}
 		}
 	}
 	if rapid.IntRange(0, 2).Draw(t, "failure policy") == 0 {
-		j.Spec.PodReplacementPolicy = ptr.To(batchv1.Failed)
+		j.Spec.PodReplacementPolicy = new(batchv1.Failed)
 		j.Spec.PodFailurePolicy = &batchv1.PodFailurePolicy{Rules: []batchv1.PodFailurePolicyRule{
 			{Action: batchv1.PodFailurePolicyActionFailJob, OnExitCodes: &batchv1.PodFailurePolicyOnExitCodesRequirement{
-				ContainerName: rapid.SampledFrom([]*string{nil, ptr.To("c"), ptr.To("other")}).Draw(t, "container"),
+				ContainerName: rapid.SampledFrom([]*string{nil, new("c"), new("other")}).Draw(t, "container"),
 				Operator:      batchv1.PodFailurePolicyOnExitCodesOpIn, Values: []int32{42},
 			}},
 			{Action: batchv1.PodFailurePolicyActionCount, OnExitCodes: &batchv1.PodFailurePolicyOnExitCodesRequirement{
@@ -353,16 +353,17 @@ func genJob(t *rapid.T) *batchv1.Job {
 			})
 		}
 	} else if j.Spec.PodReplacementPolicy == nil {
-		j.Spec.PodReplacementPolicy = ptr.To(rapid.SampledFrom([]batchv1.PodReplacementPolicy{batchv1.TerminatingOrFailed, batchv1.Failed}).Draw(t, "replacement"))
+		policies := []batchv1.PodReplacementPolicy{batchv1.TerminatingOrFailed, batchv1.Failed}
+		j.Spec.PodReplacementPolicy = new(rapid.SampledFrom(policies).Draw(t, "replacement"))
 		if rapid.IntRange(0, 3).Draw(t, "restart policy") == 0 && j.Spec.BackoffLimitPerIndex == nil {
 			j.Spec.Template.Spec.RestartPolicy = corev1.RestartPolicyOnFailure
 		}
 	}
 	if rapid.IntRange(0, 4).Draw(t, "deadline") == 0 {
-		j.Spec.ActiveDeadlineSeconds = ptr.To[int64](4600) // after all back-off: we forget the back-off of deleted pods
+		j.Spec.ActiveDeadlineSeconds = new(int64(4600)) // after all back-off: we forget the back-off of deleted pods
 	}
 	// Upstream completes a suspended Job with nothing to do without setting a start time, which the API refuses.
-	j.Spec.Suspend = ptr.To(rapid.IntRange(0, 3).Draw(t, "suspended") == 0 && ptr.Deref(j.Spec.Completions, 1) > 0)
+	j.Spec.Suspend = new(rapid.IntRange(0, 3).Draw(t, "suspended") == 0 && ptr.Deref(j.Spec.Completions, 1) > 0)
 	return j
 }
 
@@ -393,7 +394,7 @@ func genJobEvent(t *rapid.T, w jobWorld) func(jobWorld) {
 			}
 		})
 	case 1:
-		return spec(func(j *batchv1.Job) { j.Spec.Suspend = ptr.To(!ptr.Deref(j.Spec.Suspend, false)) })
+		return spec(func(j *batchv1.Job) { j.Spec.Suspend = new(!ptr.Deref(j.Spec.Suspend, false)) })
 	case 2:
 		return onPod(func(w jobWorld, name string) { w.deletePod(name) })
 	case 3:
@@ -451,8 +452,8 @@ func makeJob(edits ...func(*batchv1.Job)) *batchv1.Job {
 	j.Name, j.Namespace, j.UID = "work", "default", "job-uid"
 	set := map[string]string{batchv1.ControllerUidLabel: "job-uid", batchv1.JobNameLabel: "work"}
 	j.Spec = batchv1.JobSpec{
-		Parallelism: ptr.To[int32](1), BackoffLimit: ptr.To[int32](6), CompletionMode: ptr.To(batchv1.NonIndexedCompletion),
-		Suspend: ptr.To(false), Selector: &metav1.LabelSelector{MatchLabels: set},
+		Parallelism: new(int32(1)), BackoffLimit: new(int32(6)), CompletionMode: new(batchv1.NonIndexedCompletion),
+		Suspend: new(false), Selector: &metav1.LabelSelector{MatchLabels: set},
 	}
 	j.Spec.Template.Labels = set
 	j.Spec.Template.Spec.RestartPolicy = corev1.RestartPolicyNever

@@ -219,7 +219,7 @@ func genStatefulSet(t *rapid.T) *appsv1.StatefulSet {
 		if rapid.IntRange(0, 4).Draw(t, "strategy") == 0 {
 			s.Spec.UpdateStrategy = appsv1.StatefulSetUpdateStrategy{Type: appsv1.OnDeleteStatefulSetStrategyType}
 		} else {
-			s.Spec.UpdateStrategy.RollingUpdate.MaxUnavailable = ptr.To(rapid.SampledFrom([]intstr.IntOrString{
+			s.Spec.UpdateStrategy.RollingUpdate.MaxUnavailable = new(rapid.SampledFrom([]intstr.IntOrString{
 				intstr.FromInt32(1), intstr.FromInt32(2), intstr.FromString("10%"), intstr.FromString("60%"),
 			}).Draw(t, "maxUnavailable"))
 		}

@@ -10,7 +10,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/kubernetes/pkg/controller"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -72,7 +71,7 @@ func genRanked(t *rapid.T, i int, now time.Time) *corev1.Pod {
 	if cost := rapid.SampledFrom([]string{"", "", "5", "-5", "007", "x"}).Draw(t, "cost"); cost != "" {
 		p.Annotations = map[string]string{corev1.PodDeletionCost: cost}
 	}
-	p.Spec.InitContainers = []corev1.Container{{Name: "side", RestartPolicy: ptr.To(corev1.ContainerRestartPolicyAlways)}}
+	p.Spec.InitContainers = []corev1.Container{{Name: "side", RestartPolicy: new(corev1.ContainerRestartPolicyAlways)}}
 	p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "c", RestartCount: rapid.Int32Range(0, 2).Draw(t, "restarts")}}
 	p.Status.InitContainerStatuses = []corev1.ContainerStatus{{Name: "side", RestartCount: rapid.Int32Range(0, 2).Draw(t, "sidecar restarts")}}
 	return p

@@ -52,7 +52,7 @@ func replicaSetStatus(v *placement.View, rs *appsv1.ReplicaSet, pods *replicas, 
 		FullyLabeledReplicas: t.fullyLabeled,
 		ReadyReplicas:        t.ready,
 		AvailableReplicas:    t.available,
-		TerminatingReplicas:  ptr.To(t.terminating),
+		TerminatingReplicas:  new(t.terminating),
 		ObservedGeneration:   rs.Generation,
 		Conditions:           replicaSetConditions(rs, pods.failure(v), pods.failureReason(), now),
 	}

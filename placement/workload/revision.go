@@ -144,12 +144,12 @@ func (r *rollout) createSet() bool {
 	hash := templateHash(&d.Spec.Template, d.Status.CollisionCount)
 	name := setName(d.Name, hash)
 	if _, taken := r.view.ReplicaSets.Get(d.Namespace, name); taken {
-		r.want.Status.CollisionCount = ptr.To(ptr.Deref(d.Status.CollisionCount, 0) + 1)
+		r.want.Status.CollisionCount = new(ptr.Deref(d.Status.CollisionCount, 0) + 1)
 		r.plan.RecheckAt(r.now)
 		return false
 	}
 	rs := &appsv1.ReplicaSet{Spec: appsv1.ReplicaSetSpec{
-		Replicas:        ptr.To[int32](0),
+		Replicas:        new(int32(0)),
 		MinReadySeconds: r.minReadySeconds(),
 		Selector:        selectorWithHash(d.Spec.Selector, hash),
 		Template:        *d.Spec.Template.DeepCopy(),

@@ -14,7 +14,6 @@ import (
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	rules "shoal/internal/rules/rollout"
@@ -177,7 +176,7 @@ func TestRollbackOfACrashKeepsOldPodsAndSpec(t *testing.T) {
 }
 
 func TestRollbackAfterAStartError(t *testing.T) {
-	g := newGuarded(t, 2, func(d *appsv1.Deployment) { d.Spec.ProgressDeadlineSeconds = ptr.To[int32](math.MaxInt32) })
+	g := newGuarded(t, 2, func(d *appsv1.Deployment) { d.Spec.ProgressDeadlineSeconds = new(int32(math.MaxInt32)) })
 	g.deploy("missing")
 	g.run(2 * time.Second)
 	if at := PlanDeployment(g.View, g.deployment(), g.Now).Recheck; !at.Equal(g.Now.Add(rules.StartErrorGrace - time.Second)) {
@@ -247,7 +246,7 @@ func TestRollbackScalesOnlyTheGoodSet(t *testing.T) {
 		g.deploy("crash")
 		g.run(time.Minute)
 		if paused {
-			g.edit(func(d *appsv1.Deployment) { d.Spec.Paused, d.Spec.RevisionHistoryLimit = true, ptr.To[int32](0) })
+			g.edit(func(d *appsv1.Deployment) { d.Spec.Paused, d.Spec.RevisionHistoryLimit = true, new(int32(0)) })
 			g.deploy("v3")
 		}
 		for _, size := range []int32{7, 1, 0, 3} {
@@ -292,7 +291,7 @@ func TestRollbackHappensOnce(t *testing.T) {
 
 // Nomad chose a wrong version once the numbers had grown: https://github.com/hashicorp/nomad/issues/3357
 func TestRollbackGoesToTheLastGoodRevision(t *testing.T) {
-	g := newGuarded(t, 1, func(d *appsv1.Deployment) { d.Spec.RevisionHistoryLimit = ptr.To[int32](0) })
+	g := newGuarded(t, 1, func(d *appsv1.Deployment) { d.Spec.RevisionHistoryLimit = new(int32(0)) })
 	for i := 2; i <= 11; i++ {
 		g.deploy(fmt.Sprint("v", i))
 		g.run(10 * time.Second)
@@ -390,7 +389,7 @@ func TestFixDoesNotInheritTheDeadline(t *testing.T) {
 			for wait := 38 * time.Second; wait <= 42*time.Second; wait += time.Second {
 				t.Run(fmt.Sprintf("recreate=%v,earlier=%v,%v", recreate, earlier, wait), func(t *testing.T) {
 					g := newGuarded(t, 1, func(d *appsv1.Deployment) {
-						d.Spec.ProgressDeadlineSeconds = ptr.To[int32](40)
+						d.Spec.ProgressDeadlineSeconds = new(int32(40))
 						if recreate {
 							d.Spec.Strategy = appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
 						}
@@ -422,12 +421,12 @@ func TestFixDoesNotInheritTheDeadline(t *testing.T) {
 func TestRollbackConverges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		g := newGuarded(t, 3, func(d *appsv1.Deployment) {
-			d.Spec.ProgressDeadlineSeconds, d.Spec.RevisionHistoryLimit = ptr.To[int32](40), ptr.To[int32](0)
+			d.Spec.ProgressDeadlineSeconds, d.Spec.RevisionHistoryLimit = new(int32(40)), new(int32(0))
 			if rapid.Bool().Draw(t, "recreate") {
 				d.Spec.Strategy = appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
 			} else {
-				d.Spec.Strategy.RollingUpdate.MaxSurge = ptr.To(genBound(t, "surge"))
-				d.Spec.Strategy.RollingUpdate.MaxUnavailable = ptr.To(genBound(t, "unavailable"))
+				d.Spec.Strategy.RollingUpdate.MaxSurge = new(genBound(t, "surge"))
+				d.Spec.Strategy.RollingUpdate.MaxUnavailable = new(genBound(t, "unavailable"))
 			}
 		})
 		for range rapid.IntRange(1, 8).Draw(t, "steps") {

@@ -9,7 +9,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -27,8 +26,8 @@ func makeDeployment(size int32, image string, surge, unavailable intstr.IntOrStr
 			Type:          appsv1.RollingUpdateDeploymentStrategyType,
 			RollingUpdate: &appsv1.RollingUpdateDeployment{MaxSurge: &surge, MaxUnavailable: &unavailable},
 		},
-		RevisionHistoryLimit:    ptr.To[int32](10),
-		ProgressDeadlineSeconds: ptr.To[int32](600),
+		RevisionHistoryLimit:    new(int32(10)),
+		ProgressDeadlineSeconds: new(int32(600)),
 	}
 	d.Spec.Template.Labels = map[string]string{"app": "web"}
 	d.Spec.Template.Spec.Containers = []corev1.Container{{Name: "c", Image: image}}

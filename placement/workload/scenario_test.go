@@ -13,7 +13,6 @@ import (
 	"github.com/cockroachdb/datadriven"
 	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 
 	"shoal/placement"
 	"shoal/placement/internal/world"
@@ -64,7 +63,7 @@ func (c cluster) play(d *datadriven.TestData) {
 				case "image":
 					o.Spec.Template.Spec.Containers[0].Image = arg.Vals[0]
 				case "size":
-					o.Spec.Replicas = ptr.To(int32(number(arg.Vals[0])))
+					o.Spec.Replicas = new(int32(number(arg.Vals[0])))
 				case "paused":
 					o.Spec.Paused = arg.Vals[0] == "true"
 				}

@@ -321,7 +321,7 @@ func (s *statefulSet) writeStatus() {
 	st := &want.Status
 	*st = appsv1.StatefulSetStatus{
 		ObservedGeneration: s.seen.Generation, CurrentRevision: s.current.Name, UpdateRevision: s.update.Name,
-		CollisionCount: ptr.To(s.collisions), Conditions: s.seen.Status.Conditions,
+		CollisionCount: new(s.collisions), Conditions: s.seen.Status.Conditions,
 	}
 	for _, m := range s.replicas {
 		s.count(st, m)

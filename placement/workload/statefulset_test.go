@@ -11,7 +11,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -31,10 +30,10 @@ func makeStatefulSet(size int32, edits ...func(*appsv1.StatefulSet)) *appsv1.Sta
 	s.Spec = appsv1.StatefulSetSpec{
 		Replicas: &size, ServiceName: "db", PodManagementPolicy: appsv1.OrderedReadyPodManagement,
 		Selector:             &metav1.LabelSelector{MatchLabels: map[string]string{"app": "db"}},
-		RevisionHistoryLimit: ptr.To[int32](2),
+		RevisionHistoryLimit: new(int32(2)),
 		UpdateStrategy: appsv1.StatefulSetUpdateStrategy{
 			Type:          appsv1.RollingUpdateStatefulSetStrategyType,
-			RollingUpdate: &appsv1.RollingUpdateStatefulSetStrategy{Partition: ptr.To[int32](0), MaxUnavailable: ptr.To(intstr.FromInt32(1))},
+			RollingUpdate: &appsv1.RollingUpdateStatefulSetStrategy{Partition: new(int32(0)), MaxUnavailable: new(intstr.FromInt32(1))},
 		},
 	}
 	s.Spec.Template.Labels = map[string]string{"app": "db"}
@@ -190,7 +189,7 @@ func TestStatefulRollingUpdate(t *testing.T) {
 	w.settle()
 	w.edit(func(s *appsv1.StatefulSet) {
 		s.Spec.Template.Spec.Containers[0].Image = "v2"
-		s.Spec.UpdateStrategy.RollingUpdate.Partition = ptr.To[int32](1)
+		s.Spec.UpdateStrategy.RollingUpdate.Partition = new(int32(1))
 	})
 	w.rest()
 	w.expect("db-0:v1+ db-1:v1+ db-2:v1-")
@@ -204,7 +203,7 @@ func TestStatefulRollingUpdate(t *testing.T) {
 	w.DeleteNow(w.Pods("default")[0])
 	w.settle()
 	w.expect("db-0:v1+ db-1:v2+ db-2:v2+")
-	w.edit(func(s *appsv1.StatefulSet) { s.Spec.UpdateStrategy.RollingUpdate.Partition = ptr.To[int32](0) })
+	w.edit(func(s *appsv1.StatefulSet) { s.Spec.UpdateStrategy.RollingUpdate.Partition = new(int32(0)) })
 	w.settle()
 	w.expect("db-0:v2+ db-1:v2+ db-2:v2+")
 	if st := w.set().Status; st.CurrentRevision != st.UpdateRevision || st.CurrentReplicas != 3 {
@@ -236,7 +235,7 @@ func TestStatefulScaleDownWaits(t *testing.T) {
 		}
 	}))
 	w.settle()
-	w.edit(func(s *appsv1.StatefulSet) { s.Spec.Replicas = ptr.To[int32](1) })
+	w.edit(func(s *appsv1.StatefulSet) { s.Spec.Replicas = new(int32(1)) })
 	w.rest()
 	w.expect("db-0:v1+ db-1:v1+ db-2:v1-")
 	owner := func(name string) string {
@@ -255,7 +254,7 @@ func TestStatefulScaleDownWaits(t *testing.T) {
 	w.expect("db-0:v1+ db-1:v1-")
 	// After scaling up again, the new pods wait for the deletion of the former pods' claims.
 	w.EndTerminating(nil)
-	w.edit(func(s *appsv1.StatefulSet) { s.Spec.Replicas = ptr.To[int32](3) })
+	w.edit(func(s *appsv1.StatefulSet) { s.Spec.Replicas = new(int32(3)) })
 	w.rest()
 	w.expect("db-0:v1+")
 	for _, name := range []string{"data-db-1", "data-db-2"} { // the garbage collector
@@ -322,7 +321,10 @@ func TestStatefulSetSaysWhatKeepsAPodAway(t *testing.T) {
 	stranger.Name, stranger.Namespace = "db-0", "default"
 	w.Put(stranger)
 	going := &corev1.PersistentVolumeClaim{}
-	going.Name, going.Namespace, going.DeletionTimestamp, going.Finalizers = "data-db-1", "default", ptr.To(metav1.NewTime(w.Now)), []string{"example.com/kept"}
+	going.Name = "data-db-1"
+	going.Namespace = "default"
+	going.DeletionTimestamp = new(metav1.NewTime(w.Now))
+	going.Finalizers = []string{"example.com/kept"}
 	w.Put(going)
 	w.rest()
 	for _, want := range []string{
@@ -351,7 +353,7 @@ func TestAMillionStatefulReplicas(t *testing.T) {
 		t.Errorf("conditions %+v", c)
 	}
 	small := w.set().DeepCopy()
-	small.Spec.Replicas = ptr.To[int32](1000)
+	small.Spec.Replicas = new(int32(1000))
 	w.Put(small)
 	w.plan()
 	if c := w.set().Status.Conditions; len(c) != 0 {
@@ -369,7 +371,7 @@ func TestStatefulSetKeepsItsBounds(t *testing.T) {
 			if parallel {
 				s.Spec.PodManagementPolicy = appsv1.ParallelPodManagement
 			}
-			s.Spec.UpdateStrategy.RollingUpdate.MaxUnavailable = ptr.To(intstr.FromInt32(unavailable))
+			s.Spec.UpdateStrategy.RollingUpdate.MaxUnavailable = new(intstr.FromInt32(unavailable))
 		}))
 		w.settle()
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
@@ -405,7 +407,7 @@ func disturb(t *rapid.T, w sets) {
 	}
 	switch kind := rapid.IntRange(0, 6).Draw(t, "event"); {
 	case kind == 0:
-		w.edit(func(s *appsv1.StatefulSet) { s.Spec.Replicas = ptr.To(rapid.Int32Range(0, 5).Draw(t, "size")) })
+		w.edit(func(s *appsv1.StatefulSet) { s.Spec.Replicas = new(rapid.Int32Range(0, 5).Draw(t, "size")) })
 	case kind == 1:
 		w.edit(func(s *appsv1.StatefulSet) {
 			s.Spec.Template.Spec.Containers[0].Image = rapid.SampledFrom([]string{"v1", "v2", "v3"}).Draw(t, "image")

@@ -19,10 +19,11 @@ func TestEveryCountOfAReplicaSet(t *testing.T) {
 	labels := map[string]string{"app": "web", "tier": "front"}
 	template := corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "i"}}}}
 	set := &appsv1.ReplicaSet{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "set", Generation: 1}, Spec: appsv1.ReplicaSetSpec{
-		Replicas: ptr.To[int32](3), MinReadySeconds: 10, Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}, Template: template,
+		Replicas: new(int32(3)), MinReadySeconds: 10, Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}},
+		Template: template,
 	}}
 	controller := &corev1.ReplicationController{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "old", UID: "rc", Generation: 1}, Spec: corev1.ReplicationControllerSpec{
-		Replicas: ptr.To[int32](3), MinReadySeconds: 10, Selector: map[string]string{"app": "old"}, Template: template.DeepCopy(),
+		Replicas: new(int32(3)), MinReadySeconds: 10, Selector: map[string]string{"app": "old"}, Template: template.DeepCopy(),
 	}}
 	controller.Spec.Template.Labels = map[string]string{"app": "old", "tier": "front"}
 	w := world.New()
@@ -70,7 +71,7 @@ func TestEveryCountOfAReplicaSet(t *testing.T) {
 	}
 	check("one without the template's labels", "3 2 3 3 0 1", "3 2 3 3 1")
 	smaller, fewer := set.DeepCopy(), controller.DeepCopy()
-	smaller.Spec.Replicas, fewer.Spec.Replicas = ptr.To[int32](1), ptr.To[int32](1)
+	smaller.Spec.Replicas, fewer.Spec.Replicas = new(int32(1)), new(int32(1))
 	if rs, ok := w.View.ReplicaSets.Get("default", "web"); ok {
 		smaller.Status = rs.Status
 	}
@@ -89,10 +90,10 @@ func TestSetsSayWhatWasRefused(t *testing.T) {
 	template := corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": "web"}}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "i"}}}}
 	w := world.New()
 	w.Put(&appsv1.ReplicaSet{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "set"}, Spec: appsv1.ReplicaSetSpec{
-		Replicas: ptr.To[int32](1), Selector: &metav1.LabelSelector{MatchLabels: template.Labels}, Template: template,
+		Replicas: new(int32(1)), Selector: &metav1.LabelSelector{MatchLabels: template.Labels}, Template: template,
 	}})
 	w.Put(&corev1.ReplicationController{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "old", UID: "rc"}, Spec: corev1.ReplicationControllerSpec{
-		Replicas: ptr.To[int32](1), Selector: template.Labels, Template: &template,
+		Replicas: new(int32(1)), Selector: template.Labels, Template: &template,
 	}})
 	const message = "exceeded quota"
 	conditions := func() (ofSet []appsv1.ReplicaSetCondition, ofController []corev1.ReplicationControllerCondition) {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io"
 	"log"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -44,9 +45,7 @@ func newLayerRegistry(t *testing.T) *layerRegistry {
 		r.times.Add(1)
 		whole := httptest.NewRecorder()
 		inner.ServeHTTP(whole, request)
-		for key, values := range whole.Header() {
-			w.Header()[key] = values
-		}
+		maps.Copy(w.Header(), whole.Header())
 		w.WriteHeader(whole.Code)
 		content := whole.Body.Bytes()
 		r.sent.Add(int64(len(content)))

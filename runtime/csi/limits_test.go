@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/utils/ptr"
 
 	"shoal/internal/testkit/polling"
 	"shoal/runtime/csi"
@@ -25,7 +24,7 @@ func TestVolumeLimitIsRefreshed(t *testing.T) {
 	if _, err := n.Publish(t.Context(), persistent("one", podNamed("fixed"))); err == nil || errors.Is(err, csi.ErrAttachLimit) || limit() != 3 {
 		t.Errorf("with a fixed limit, want an error other than ErrAttachLimit: %v", err)
 	}
-	n.object = &storagev1.CSIDriver{Spec: storagev1.CSIDriverSpec{NodeAllocatableUpdatePeriodSeconds: ptr.To[int64](10)}}
+	n.object = &storagev1.CSIDriver{Spec: storagev1.CSIDriverSpec{NodeAllocatableUpdatePeriodSeconds: new(int64(10))}}
 	n.driver.MaxVolumes = 2
 	if _, err := n.Publish(t.Context(), persistent("one", podNamed("moving"))); !errors.Is(err, csi.ErrAttachLimit) || limit() != 2 {
 		t.Errorf("%v, and the limit is %d", err, limit())

@@ -20,7 +20,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"shoal/internal/testkit/polling"
 	"shoal/runtime/csi"
@@ -129,7 +128,7 @@ func (n *node) awaitDriver(t *testing.T, registered bool) {
 func podNamed(name string) *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: name, UID: types.UID("uid-" + name)},
-		Spec:       corev1.PodSpec{ServiceAccountName: "robot", SecurityContext: &corev1.PodSecurityContext{FSGroup: ptr.To[int64](7)}},
+		Spec:       corev1.PodSpec{ServiceAccountName: "robot", SecurityContext: &corev1.PodSecurityContext{FSGroup: new(int64(7))}},
 	}
 }
 
@@ -215,7 +214,7 @@ func TestVolumeLifecycle(t *testing.T) {
 	if pods := fmt.Sprint(n.Pods(), n.InUse()); pods != "[uid-first uid-second] [kubernetes.io/csi/"+disks+"^one]" {
 		t.Errorf("in use: %s", pods)
 	}
-	n.object = &storagev1.CSIDriver{Spec: storagev1.CSIDriverSpec{AttachRequired: ptr.To(false)}}
+	n.object = &storagev1.CSIDriver{Spec: storagev1.CSIDriverSpec{AttachRequired: new(false)}}
 	n.publishes(t, persistent("one", first), "")
 	if used := n.InUse(); len(used) != 0 {
 		t.Errorf("%v cannot be detached, although attachRequired is now false", used)
@@ -319,7 +318,8 @@ func TestUncertainCallsAreUndone(t *testing.T) {
 func TestCSIDriverShapesRequests(t *testing.T) {
 	n := newNode(t, rpc.NodeServiceCapability_RPC_VOLUME_MOUNT_GROUP, rpc.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER)
 	pod := podNamed("p")
-	inline := csi.Volume{Pod: pod, Name: "scratch", Inline: &corev1.CSIVolumeSource{Driver: disks, ReadOnly: ptr.To(true), NodePublishSecretRef: &corev1.LocalObjectReference{Name: "key"}},
+	inline := csi.Volume{Pod: pod, Name: "scratch",
+		Inline: &corev1.CSIVolumeSource{Driver: disks, ReadOnly: new(true), NodePublishSecretRef: &corev1.LocalObjectReference{Name: "key"}},
 		Tokens: func(_ context.Context, request storagev1.TokenRequest) (csi.Token, error) {
 			return csi.Token{Text: "for " + request.Audience, Expires: time.Unix(0, 0).UTC()}, nil
 		}}
@@ -327,8 +327,9 @@ func TestCSIDriverShapesRequests(t *testing.T) {
 		t.Errorf("a driver without the Ephemeral lifecycle mode: %v", err)
 	}
 	n.object = &storagev1.CSIDriver{Spec: storagev1.CSIDriverSpec{
-		PodInfoOnMount: ptr.To(true), RequiresRepublish: ptr.To(true), VolumeLifecycleModes: []storagev1.VolumeLifecycleMode{storagev1.VolumeLifecycleEphemeral},
-		TokenRequests: []storagev1.TokenRequest{{Audience: "vault"}},
+		PodInfoOnMount: new(true), RequiresRepublish: new(true),
+		VolumeLifecycleModes: []storagev1.VolumeLifecycleMode{storagev1.VolumeLifecycleEphemeral},
+		TokenRequests:        []storagev1.TokenRequest{{Audience: "vault"}},
 	}}
 	got, err := n.Publish(t.Context(), inline)
 	if err != nil {

@@ -124,7 +124,7 @@ func TestDevicesOfAPlugin(t *testing.T) {
 	r.gets(t, two, two.Spec.Containers[0], "[{GADGETS c,d}]") // as the plugin prefers, and again
 	plugin.Set([]string{"b", "c", "d"}, []string{"a"})
 	r.has(t, 0, 4, 3)
-	if _, err := r.Allocate(t.Context(), pod("greedy", container("main", 2)), ptr(container("main", 2))); err == nil ||
+	if _, err := r.Allocate(t.Context(), pod("greedy", container("main", 2)), new(container("main", 2))); err == nil ||
 		!strings.Contains(err.Error(), "Requested: 2, Available: 1") {
 		t.Errorf("one too many: %v", err)
 	}
@@ -133,7 +133,7 @@ func TestDevicesOfAPlugin(t *testing.T) {
 	r.start(t, two)
 	r.has(t, 0, 4, 3) // the restart is not noticed
 	r.gets(t, two, two.Spec.Containers[0], "[{GADGETS c,d}]")
-	if _, err := r.Allocate(t.Context(), pod("new", container("main", 1)), ptr(container("main", 1))); err == nil {
+	if _, err := r.Allocate(t.Context(), pod("new", container("main", 1)), new(container("main", 1))); err == nil {
 		t.Error("a device of a plugin that is not there is given away")
 	}
 	r.has(t, pluginGrace+time.Second, 4, 0)
@@ -191,8 +191,6 @@ func TestPluginsThatWatchTheirOwnSocketComeBack(t *testing.T) {
 	plugin.Stop()
 	r.stop()
 }
-
-func ptr[T any](v T) *T { return &v }
 
 func (r *rig) resourcesOf(t *testing.T, name string) string {
 	t.Helper()

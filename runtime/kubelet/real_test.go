@@ -86,10 +86,10 @@ func TestRealPod(t *testing.T) {
 	main.ReadinessProbe = &corev1.Probe{ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"/probe", "write",
 		"/mem/ready"}}}}
 	main.Resources.Limits = corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("64Mi"), corev1.ResourceCPU: resource.MustParse("500m")}
-	main.SecurityContext = &corev1.SecurityContext{RunAsUser: ptr(int64(1234)), AllowPrivilegeEscalation: ptr(false),
+	main.SecurityContext = &corev1.SecurityContext{RunAsUser: new(int64(1234)), AllowPrivilegeEscalation: new(false),
 		Capabilities: &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}}}
 	pod := realPod("full", main)
-	pod.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: ptr(int64(4321))}
+	pod.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: new(int64(4321))}
 	pod.Spec.InitContainers = []corev1.Container{
 		mounts(realContainer("first", "write", "/shared/first"), corev1.VolumeMount{Name: "shared", MountPath: "/shared"},
 			corev1.VolumeMount{Name: "host", MountPath: "/host", SubPath: "made"}), show,
@@ -153,8 +153,6 @@ func TestRealPod(t *testing.T) {
 	})
 }
 
-func ptr[T any](v T) *T { return &v }
-
 // finish makes the process of a pod's only container exit. Its signal handler must be installed already.
 func (n *realNode) finish(pod *corev1.Pod) {
 	n.t.Helper()
@@ -178,7 +176,7 @@ func TestRealPodsOutliveTheAgent(t *testing.T) {
 	keep, ends, gone := realPod("keep", realContainer("main", "sleep")), realPod("ends", realContainer("main", "sleep")), realPod("gone",
 		realContainer("main", "stubborn"))
 	ends.Spec.RestartPolicy = corev1.RestartPolicyNever
-	gone.Spec.TerminationGracePeriodSeconds = ptr(int64(1))
+	gone.Spec.TerminationGracePeriodSeconds = new(int64(1))
 	n.agent.Set([]*corev1.Pod{keep, ends, gone})
 	for _, p := range []*corev1.Pod{keep, ends, gone} {
 		n.wait(p, "ready", isReady)

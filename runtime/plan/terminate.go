@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -114,8 +115,8 @@ func (p *planner) stopAll(deadline time.Time, reason string) (done bool) {
 		p.hookSidecars(sidecars, deadline)
 		return false
 	}
-	for i := len(p.pod.Spec.InitContainers) - 1; i >= 0; i-- {
-		cur := p.latest[p.pod.Spec.InitContainers[i].Name]
+	for _, container := range slices.Backward(p.pod.Spec.InitContainers) {
+		cur := p.latest[container.Name]
 		if cur != nil && cur.Status == engine.StatusRunning {
 			if earliest := p.now.Add(sidecarGrace); deadline.Before(earliest) && !p.state.InFlight[Key{Verb: StopContainer, Subject: cur.ID}] {
 				deadline = earliest

@@ -92,7 +92,7 @@ func TestShorterGraceKillsAtOnce(t *testing.T) {
 func TestActiveDeadline(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		r.start()
-		pod := newPod("job", policy(corev1.RestartPolicyOnFailure), func(p *corev1.Pod) { p.Spec.ActiveDeadlineSeconds = ptr(int64(20)) })
+		pod := newPod("job", policy(corev1.RestartPolicyOnFailure), func(p *corev1.Pod) { p.Spec.ActiveDeadlineSeconds = new(int64(20)) })
 		r.agent.Set([]*corev1.Pod{pod})
 		after(15 * time.Second)
 		if s := r.cluster.status(pod); s.Phase != corev1.PodRunning {

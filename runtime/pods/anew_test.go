@@ -27,7 +27,7 @@ func TestAllContainersBeginAnew(t *testing.T) {
 		r.start()
 		pod := newPod("job", policy(corev1.RestartPolicyNever), func(p *corev1.Pod) {
 			worker := newContainer("worker")
-			worker.RestartPolicy = ptr(corev1.ContainerRestartPolicyNever)
+			worker.RestartPolicy = new(corev1.ContainerRestartPolicyNever)
 			worker.RestartPolicyRules = []corev1.ContainerRestartRule{{
 				Action:    corev1.ContainerRestartRuleActionRestartAllContainers,
 				ExitCodes: &corev1.ContainerRestartRuleOnExitCodes{Operator: corev1.ContainerRestartRuleOnExitCodesOpIn, Values: []int32{42}},

@@ -224,7 +224,7 @@ func newPod(name string, edits ...func(*corev1.Pod)) *corev1.Pod {
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("uid-" + name), Generation: 1},
 		Spec: corev1.PodSpec{
-			NodeName: nodeName, RestartPolicy: corev1.RestartPolicyAlways, TerminationGracePeriodSeconds: ptr(int64(30)),
+			NodeName: nodeName, RestartPolicy: corev1.RestartPolicyAlways, TerminationGracePeriodSeconds: new(int64(30)),
 			Containers: []corev1.Container{newContainer("main")},
 		},
 		Status: corev1.PodStatus{Phase: corev1.PodPending},
@@ -241,11 +241,9 @@ func newContainer(name string) corev1.Container {
 
 func sidecar(name string) corev1.Container {
 	c := newContainer(name)
-	c.RestartPolicy = ptr(corev1.ContainerRestartPolicyAlways)
+	c.RestartPolicy = new(corev1.ContainerRestartPolicyAlways)
 	return c
 }
-
-func ptr[T any](v T) *T { return &v }
 
 func policy(p corev1.RestartPolicy) func(*corev1.Pod) {
 	return func(pod *corev1.Pod) { pod.Spec.RestartPolicy = p }

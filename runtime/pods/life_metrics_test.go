@@ -19,7 +19,7 @@ func TestBeginningsAndEndsAreCounted(t *testing.T) {
 		r.engine.Program = programs(map[string]podstest.Program{"main": {RunFor: time.Second, ExitCode: 3}, "bogus": {StartErr: "no such file"}})
 		r.start()
 		pod := newPod("web", policy(corev1.RestartPolicyNever), func(p *corev1.Pod) {
-			p.Spec.HostUsers = ptr(false)
+			p.Spec.HostUsers = new(false)
 			p.Spec.Containers = append(p.Spec.Containers, newContainer("bogus"))
 		})
 		r.agent.Set([]*corev1.Pod{pod})

@@ -91,7 +91,7 @@ func TestRejectionsDoNotChaseEachOther(t *testing.T) {
 		judged, running, begun := 0, false, time.Now()
 		for ; !running; judged++ {
 			next := newPod(fmt.Sprintf("web-%d", judged), asks("500m", "64Mi"), func(p *corev1.Pod) {
-				p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", UID: "rs", Controller: ptr(true)}}
+				p.OwnerReferences = []metav1.OwnerReference{{Kind: "ReplicaSet", UID: "rs", Controller: new(true)}}
 			})
 			r.ledger.Upsert(next)
 			r.agent.Upsert(next)

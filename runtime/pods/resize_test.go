@@ -113,7 +113,7 @@ func TestRoomGoesToTheMostImportant(t *testing.T) {
 			delete(pod.Spec.Containers[0].Resources.Limits, corev1.ResourceMemory)
 		}
 		guaranteed, urgent := newPod("guaranteed", asks("100m", "64Mi")), newPod("urgent", asks("100m", "64Mi"))
-		urgent.Spec.Priority = ptr(int32(7))
+		urgent.Spec.Priority = new(int32(7))
 		all := []*corev1.Pod{holder, late, early, guaranteed, urgent}
 		r.ledger = node("2", all...)
 		r.start()

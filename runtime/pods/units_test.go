@@ -30,8 +30,6 @@ import (
 	"shoal/runtime/plan"
 )
 
-func p[T any](v T) *T { return &v }
-
 func TestEnvironment(t *testing.T) {
 	service := func(name, ip string) *corev1.Service {
 		return &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name},
@@ -91,7 +89,7 @@ func TestEnvironment(t *testing.T) {
 	if _, set := got["SKIP"]; set {
 		t.Error("an optional variable without a source is set")
 	}
-	pod.Spec.EnableServiceLinks = p(false)
+	pod.Spec.EnableServiceLinks = new(false)
 	c.Env = []corev1.EnvVar{{Name: "X", ValueFrom: key("cm", "none", false)}}
 	if _, err := agent.environment(t.Context(), pod, c, nil); err == nil || err.Error() != "couldn't find key none in ConfigMap shop/cm" {
 		t.Errorf("a missing key: %v", err)
@@ -114,7 +112,7 @@ func TestPodFiles(t *testing.T) {
 		t.Errorf("resolv.conf %q, want %q", got, want)
 	}
 	pod.Spec.DNSConfig = &corev1.PodDNSConfig{Nameservers: []string{"1.1.1.1", "169.254.20.10"}, Searches: []string{"corp", "x"},
-		Options: []corev1.PodDNSConfigOption{{Name: "ndots", Value: p("2")}, {Name: "edns0"}}}
+		Options: []corev1.PodDNSConfigOption{{Name: "ndots", Value: new("2")}, {Name: "edns0"}}}
 	want := "nameserver 169.254.20.10\nnameserver 1.1.1.1\n" +
 		"search shop.svc.cluster.local svc.cluster.local cluster.local corp x\noptions ndots:2 edns0\n"
 	if got := podResolver(pod, dns, node).text(); got != want {
@@ -248,7 +246,7 @@ func TestProbeHandlers(t *testing.T) {
 		{"tcp", corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromString("web")}}, ""},
 		{"tcp closed", corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt(free)}}, "connection refused"},
 		{"grpc", corev1.ProbeHandler{GRPC: &corev1.GRPCAction{Port: int32(listener.Addr().(*net.TCPAddr).Port)}}, ""},
-		{"grpc down", corev1.ProbeHandler{GRPC: &corev1.GRPCAction{Port: int32(listener.Addr().(*net.TCPAddr).Port), Service: p("down")}},
+		{"grpc down", corev1.ProbeHandler{GRPC: &corev1.GRPCAction{Port: int32(listener.Addr().(*net.TCPAddr).Port), Service: new("down")}},
 			"NOT_SERVING"},
 		{"exec", corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"true"}}}, ""},
 		{"exec with static variables", corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"$(OUTCOME)"}}}, ""},
@@ -300,7 +298,7 @@ func TestCheckpoints(t *testing.T) {
 
 func TestIdentityOfSandboxes(t *testing.T) {
 	owned := func(kind string) *corev1.Pod {
-		return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{OwnerReferences: []metav1.OwnerReference{{Kind: kind, Controller: p(true)}}}}
+		return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{OwnerReferences: []metav1.OwnerReference{{Kind: kind, Controller: new(true)}}}}
 	}
 	claiming := owned("ReplicaSet")
 	claiming.Spec.Volumes = []corev1.Volume{{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "c"}}}}

@@ -19,7 +19,7 @@ func TestAVolumeThatDoesNotAnswer(t *testing.T) {
 				asked.Add(1)
 				<-back
 			}
-			return statsv1alpha1.FsStats{UsedBytes: ptr(uint64(7))}, nil
+			return statsv1alpha1.FsStats{UsedBytes: new(uint64(7))}, nil
 		}}
 		begun := time.Now()
 		for range 5 {

@@ -96,15 +96,15 @@ func (n *Node) nodeStats(ctx context.Context) (statsv1alpha1.NodeStats, error) {
 		return out, err
 	}
 	out.CPU = &statsv1alpha1.CPUStats{Time: at, UsageCoreNanoSeconds: &nanos, UsageNanoCores: n.rate("node", now, nanos)}
-	out.Memory = &statsv1alpha1.MemoryStats{Time: at, AvailableBytes: ptr(m.total - m.workingSet()), UsageBytes: ptr(m.usage()),
-		WorkingSetBytes: ptr(m.workingSet()), RSSBytes: ptr(m.anon)}
+	out.Memory = &statsv1alpha1.MemoryStats{Time: at, AvailableBytes: new(m.total - m.workingSet()), UsageBytes: new(m.usage()),
+		WorkingSetBytes: new(m.workingSet()), RSSBytes: new(m.anon)}
 	out.Fs = d.stats(at)
 	used, most := pids(n.cfg.Proc)
 	out.Rlimit = &statsv1alpha1.RlimitStats{Time: at, MaxPID: &most, NumOfRunningProcesses: &used}
 	if info, err := n.cfg.Engine.Info(ctx); err == nil && info.ImageRoot != "" {
 		if d, err := statfs(info.ImageRoot); err == nil {
 			image := d.stats(at)
-			image.UsedBytes = ptr(info.ImageBytes)
+			image.UsedBytes = new(info.ImageBytes)
 			out.Runtime = &statsv1alpha1.RuntimeStats{ImageFs: image, ContainerFs: d.stats(at)}
 		}
 	}
@@ -113,19 +113,17 @@ func (n *Node) nodeStats(ctx context.Context) (statsv1alpha1.NodeStats, error) {
 
 func (d disk) stats(at metav1.Time) *statsv1alpha1.FsStats {
 	return &statsv1alpha1.FsStats{
-		Time: at, AvailableBytes: ptr(d.available), CapacityBytes: ptr(d.capacity), UsedBytes: ptr(d.capacity - d.available),
-		Inodes: ptr(d.inodes), InodesFree: ptr(d.inodesFree), InodesUsed: ptr(d.inodes - d.inodesFree),
+		Time: at, AvailableBytes: new(d.available), CapacityBytes: new(d.capacity), UsedBytes: new(d.capacity - d.available),
+		Inodes: new(d.inodes), InodesFree: new(d.inodesFree), InodesUsed: new(d.inodes - d.inodesFree),
 	}
 }
-
-func ptr[T any](v T) *T { return &v }
 
 func (n *Node) podStats(pod *corev1.Pod, u *engine.PodStats) statsv1alpha1.PodStats {
 	out := statsv1alpha1.PodStats{
 		PodRef:     statsv1alpha1.PodReference{Name: pod.Name, Namespace: pod.Namespace, UID: string(pod.UID)},
 		Containers: []statsv1alpha1.ContainerStats{},
 		CPU:        n.cpu("pod/"+u.PodUID, u.Usage), Memory: memoryStats(u.Usage),
-		ProcessStats: &statsv1alpha1.ProcessStats{ProcessCount: ptr(u.Usage.Processes)},
+		ProcessStats: &statsv1alpha1.ProcessStats{ProcessCount: new(u.Usage.Processes)},
 	}
 	if pod.Status.StartTime != nil {
 		out.StartTime = *pod.Status.StartTime
@@ -166,20 +164,20 @@ func sum(a, b engine.FSUsage) engine.FSUsage {
 }
 
 func fsStats(u engine.FSUsage, at metav1.Time) *statsv1alpha1.FsStats {
-	return &statsv1alpha1.FsStats{Time: at, UsedBytes: ptr(u.UsedBytes), InodesUsed: ptr(u.InodesUsed)}
+	return &statsv1alpha1.FsStats{Time: at, UsedBytes: new(u.UsedBytes), InodesUsed: new(u.InodesUsed)}
 }
 
 func (n *Node) cpu(key string, u engine.Usage) *statsv1alpha1.CPUStats {
-	return &statsv1alpha1.CPUStats{Time: metav1.NewTime(u.At), UsageCoreNanoSeconds: ptr(u.CPUNanos), UsageNanoCores: n.rate(key, u.At, u.CPUNanos)}
+	return &statsv1alpha1.CPUStats{Time: metav1.NewTime(u.At), UsageCoreNanoSeconds: new(u.CPUNanos), UsageNanoCores: n.rate(key, u.At, u.CPUNanos)}
 }
 
 func memoryStats(u engine.Usage) *statsv1alpha1.MemoryStats {
 	out := &statsv1alpha1.MemoryStats{
-		Time: metav1.NewTime(u.At), UsageBytes: ptr(u.MemoryBytes), WorkingSetBytes: ptr(u.WorkingSetBytes), RSSBytes: ptr(u.RSSBytes),
-		PageFaults: ptr(u.PageFaults), MajorPageFaults: ptr(u.MajorPageFaults),
+		Time: metav1.NewTime(u.At), UsageBytes: new(u.MemoryBytes), WorkingSetBytes: new(u.WorkingSetBytes), RSSBytes: new(u.RSSBytes),
+		PageFaults: new(u.PageFaults), MajorPageFaults: new(u.MajorPageFaults),
 	}
 	if u.MemoryLimitBytes > u.WorkingSetBytes {
-		out.AvailableBytes = ptr(u.MemoryLimitBytes - u.WorkingSetBytes)
+		out.AvailableBytes = new(u.MemoryLimitBytes - u.WorkingSetBytes)
 	}
 	return out
 }

@@ -28,12 +28,12 @@ func volumeStats(path string) (statsv1alpha1.FsStats, error) {
 			return statsv1alpha1.FsStats{}, err
 		}
 		size, err := device.Seek(0, io.SeekEnd)
-		return statsv1alpha1.FsStats{Time: at, CapacityBytes: ptr(uint64(size))}, errors.Join(err, device.Close())
+		return statsv1alpha1.FsStats{Time: at, CapacityBytes: new(uint64(size))}, errors.Join(err, device.Close())
 	}
 	d, err := statfs(path)
 	return statsv1alpha1.FsStats{
-		Time: at, CapacityBytes: &d.capacity, AvailableBytes: &d.available, UsedBytes: ptr(d.capacity - d.available),
-		Inodes: &d.inodes, InodesFree: &d.inodesFree, InodesUsed: ptr(d.inodes - d.inodesFree),
+		Time: at, CapacityBytes: &d.capacity, AvailableBytes: &d.available, UsedBytes: new(d.capacity - d.available),
+		Inodes: &d.inodes, InodesFree: &d.inodesFree, InodesUsed: new(d.inodes - d.inodesFree),
 	}, err
 }
 

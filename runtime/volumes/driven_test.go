@@ -62,7 +62,7 @@ func TestVolumesOfDrivers(t *testing.T) {
 	m.cfg.CSI = drivers
 	pod := newPod("p", volume("data", corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "claim"}}),
 		volume("scratch", corev1.VolumeSource{CSI: &corev1.CSIVolumeSource{Driver: driver.Name}}))
-	pod.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: ptr(int64(7))}
+	pod.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: new(int64(7))}
 	mounts := prepared(t, m, pod)
 	for name, want := range map[string]string{"data": "claim", "scratch": "scratch"} {
 		path := mounts[name].HostPath

@@ -22,7 +22,7 @@ func TestFSGroupIsAppliedOnce(t *testing.T) {
 		volume("memory", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}}),
 		volume("claim", corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}),
 	)
-	pod.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: ptr(int64(2000))}
+	pod.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: new(int64(2000))}
 	mounts := prepared(t, m, pod)
 	private := func(name string) fs.FileMode {
 		mode, _ := stat(t, filepath.Join(mounts[name].HostPath, "key"))

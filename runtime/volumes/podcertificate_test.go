@@ -82,7 +82,7 @@ func podCertificates(t *testing.T) {
 	m := newManager(t, &world{})
 	m.cfg.Objects.PodCertificate = s.podCertificate
 	projection := &corev1.PodCertificateProjection{
-		SignerName: "x/s", KeyType: "ED25519", MaxExpirationSeconds: ptr(int32(3600)), UserAnnotations: map[string]string{"x/role": "db"},
+		SignerName: "x/s", KeyType: "ED25519", MaxExpirationSeconds: new(int32(3600)), UserAnnotations: map[string]string{"x/role": "db"},
 		CredentialBundlePath: "all.pem", KeyPath: "key.pem", CertificateChainPath: "chain.pem",
 	}
 	pod := newPod("p", volume("v", corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{{PodCertificate: projection}}}}))

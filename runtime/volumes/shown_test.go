@@ -52,7 +52,7 @@ func TestATokenIsItsUsersAlsoWithAGroup(t *testing.T) {
 	pod := newPod("p", volume("token", corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{
 		Sources: []corev1.VolumeProjection{{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token"}}},
 	}}))
-	pod.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: ptr[int64](1000), FSGroup: ptr[int64](77)}
+	pod.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: new(int64(1000)), FSGroup: new(int64(77))}
 	if mode, st := stat(t, filepath.Join(prepared(t, m, pod)["token"].HostPath, "token")); mode.Perm() != 0o640 || st.Uid != 1000 || st.Gid != 77 {
 		t.Errorf("%v, of user %d and group %d", mode, st.Uid, st.Gid)
 	}

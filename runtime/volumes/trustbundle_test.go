@@ -34,12 +34,14 @@ func TestTrustBundles(t *testing.T) {
 		projection corev1.ClusterTrustBundleProjection
 		want, err  string
 	}{
-		"by name":             {corev1.ClusterTrustBundleProjection{Name: ptr("plain")}, anchor("y") + anchor("z"), ""},
-		"by signer":           {corev1.ClusterTrustBundleProjection{SignerName: ptr("x/s"), LabelSelector: selects("live")}, anchor("a") + anchor("b"), ""},
-		"all of a signer":     {corev1.ClusterTrustBundleProjection{SignerName: ptr("x/s"), LabelSelector: &metav1.LabelSelector{}}, anchor("a") + anchor("b") + anchor("c"), ""},
-		"no selector":         {corev1.ClusterTrustBundleProjection{SignerName: ptr("x/s")}, "", "matched zero ClusterTrustBundles"},
-		"absent":              {corev1.ClusterTrustBundleProjection{Name: ptr("none")}, "", `"none" not found`},
-		"absent and optional": {corev1.ClusterTrustBundleProjection{Name: ptr("none"), Optional: ptr(true)}, "", ""},
+		"by name": {corev1.ClusterTrustBundleProjection{Name: new("plain")}, anchor("y") + anchor("z"), ""},
+		"by signer": {corev1.ClusterTrustBundleProjection{SignerName: new("x/s"), LabelSelector: selects("live")},
+			anchor("a") + anchor("b"), ""},
+		"all of a signer": {corev1.ClusterTrustBundleProjection{SignerName: new("x/s"), LabelSelector: &metav1.LabelSelector{}},
+			anchor("a") + anchor("b") + anchor("c"), ""},
+		"no selector":         {corev1.ClusterTrustBundleProjection{SignerName: new("x/s")}, "", "matched zero ClusterTrustBundles"},
+		"absent":              {corev1.ClusterTrustBundleProjection{Name: new("none")}, "", `"none" not found`},
+		"absent and optional": {corev1.ClusterTrustBundleProjection{Name: new("none"), Optional: new(true)}, "", ""},
 	} {
 		test.projection.Path = "ca.pem"
 		pod := newPod("p", volume("v", corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{{ClusterTrustBundle: &test.projection}}}}))

@@ -153,16 +153,14 @@ func stat(t *testing.T, path string) (fs.FileMode, *syscall.Stat_t) {
 	return info.Mode(), info.Sys().(*syscall.Stat_t)
 }
 
-func ptr[T any](v T) *T { return &v }
-
 func TestEmptyDirs(t *testing.T) {
 	m := newManager(t, &world{})
 	pod := newPod("p",
-		volume("disk", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{SizeLimit: ptr(resource.MustParse("1Mi"))}}),
+		volume("disk", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{SizeLimit: new(resource.MustParse("1Mi"))}}),
 		volume("mem", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory,
-			SizeLimit: ptr(resource.MustParse("1Mi"))}}),
+			SizeLimit: new(resource.MustParse("1Mi"))}}),
 	)
-	pod.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: ptr(int64(4321))}
+	pod.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: new(int64(4321))}
 	mounts := prepared(t, m, pod)
 	for name, want := range map[string]fs.FileMode{"disk": 0o777 | fs.ModeSetgid, "mem": 0o777 | fs.ModeSetgid | fs.ModeSticky} {
 		made, err := openSubPath(mounts[name].HostPath, "sub/path", false)
@@ -274,7 +272,7 @@ func TestSourcesItemsAndModes(t *testing.T) {
 	m := newManager(t, w)
 	ref := func(name string) corev1.LocalObjectReference { return corev1.LocalObjectReference{Name: name} }
 	pod := newPod("p",
-		volume("secret", corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: "cred", DefaultMode: ptr(int32(0o400)),
+		volume("secret", corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: "cred", DefaultMode: new(int32(0o400)),
 			Items: []corev1.KeyToPath{{Key: "pass", Path: "deep/er/pass"}}}}),
 		volume("info", corev1.VolumeSource{DownwardAPI: &corev1.DownwardAPIVolumeSource{Items: []corev1.DownwardAPIVolumeFile{
 			{Path: "labels", FieldRef: &corev1.ObjectFieldSelector{FieldPath: "metadata.labels"}},
@@ -283,12 +281,12 @@ func TestSourcesItemsAndModes(t *testing.T) {
 		}}}),
 		volume("all", corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{Sources: []corev1.VolumeProjection{
 			{ConfigMap: &corev1.ConfigMapProjection{LocalObjectReference: ref("conf")}},
-			{Secret: &corev1.SecretProjection{LocalObjectReference: ref("absent"), Optional: ptr(true)}},
-			{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token", Audience: "vault", ExpirationSeconds: ptr(int64(600))}},
+			{Secret: &corev1.SecretProjection{LocalObjectReference: ref("absent"), Optional: new(true)}},
+			{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token", Audience: "vault", ExpirationSeconds: new(int64(600))}},
 		}}}),
 	)
 	pod.Spec.Containers[0].Resources.Limits = corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("64Mi")}
-	pod.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: ptr(int64(77))}
+	pod.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: new(int64(77))}
 	mounts := prepared(t, m, pod)
 	if read(t, mounts["secret"].HostPath, "deep/er/pass") != "p" || read(t, mounts["info"].HostPath, "labels") != `app="web"` ||
 		read(t, mounts["info"].HostPath, "mem") != "64" {
@@ -545,7 +543,7 @@ func TestPersistentVolumes(t *testing.T) {
 	bind := w.bind
 	bind("local", corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: dir}}, corev1.ClaimBound)
 	bind("host", corev1.PersistentVolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: filepath.Join(dir, "h"),
-		Type: ptr(corev1.HostPathDirectoryOrCreate)}}, corev1.ClaimBound)
+		Type: new(corev1.HostPathDirectoryOrCreate)}}, corev1.ClaimBound)
 	bind("pending", corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: dir}}, corev1.ClaimPending)
 	bind("gone", corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: dir + "/no"}}, corev1.ClaimBound)
 	bind("nfs", corev1.PersistentVolumeSource{NFS: &corev1.NFSVolumeSource{}}, corev1.ClaimBound)
@@ -586,7 +584,7 @@ func TestEphemeralClaimsAreTheirPodsAlone(t *testing.T) {
 		w.claims["p-scratch"].OwnerReferences = nil
 		if uid != "" {
 			w.claims["p-scratch"].OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: "p", UID: uid,
-				Controller: ptr(true)}}
+				Controller: new(true)}}
 		}
 		for _, pod := range []*corev1.Pod{pod, unused} {
 			_, err := m.Prepare(t.Context(), pod)

@@ -13,7 +13,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/utils/ptr"
 
 	"shoal/internal/sleep"
 	"shoal/sim/lab"
@@ -111,12 +110,12 @@ func createFanOutObjects(ctx context.Context, api kubernetes.Interface) error {
 	service := &corev1.Service{ObjectMeta: name, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: webPort}}}}
 	slice := &discoveryv1.EndpointSlice{
 		ObjectMeta:  metav1.ObjectMeta{Name: fanOutName, Labels: map[string]string{discoveryv1.LabelServiceName: fanOutName}},
-		AddressType: discoveryv1.AddressTypeIPv4, Ports: []discoveryv1.EndpointPort{{Name: ptr.To(""), Port: ptr.To[int32](webPort)}},
+		AddressType: discoveryv1.AddressTypeIPv4, Ports: []discoveryv1.EndpointPort{{Name: new(""), Port: new(int32(webPort))}},
 	}
 	for n := range 100 {
 		slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
-			Addresses: []string{fmt.Sprintf("10.47.255.%d", n+2)}, NodeName: ptr.To(node),
-			Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(true)},
+			Addresses: []string{fmt.Sprintf("10.47.255.%d", n+2)}, NodeName: new(node),
+			Conditions: discoveryv1.EndpointConditions{Ready: new(true)},
 			TargetRef: &corev1.ObjectReference{
 				Kind: "Pod", Namespace: namespace, Name: fmt.Sprintf("web-976d9c577-%05d", n), UID: types.UID(fmt.Sprintf("%036d", n)),
 			},

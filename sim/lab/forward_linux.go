@@ -42,11 +42,7 @@ func (f *forwarder) serve() {
 		if err != nil {
 			return
 		}
-		f.open.Add(1)
-		go func() {
-			defer f.open.Done()
-			f.carry(conn)
-		}()
+		f.open.Go(func() { f.carry(conn) })
 	}
 }
 

@@ -16,7 +16,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 
 	"shoal/peer/diagnose"
 	"shoal/peer/state/feed"
@@ -52,7 +51,7 @@ func hosts(n int) fixture {
 func (f fixture) run(name, memory string, on ...int) fixture {
 	labels := map[string]string{"app": name}
 	set := &appsv1.ReplicaSet{ObjectMeta: meta("shop", name)}
-	set.Spec = appsv1.ReplicaSetSpec{Replicas: ptr.To(int32(len(on))), Selector: &metav1.LabelSelector{MatchLabels: labels}}
+	set.Spec = appsv1.ReplicaSetSpec{Replicas: new(int32(len(on))), Selector: &metav1.LabelSelector{MatchLabels: labels}}
 	set.Spec.Template.Labels = labels
 	set.Spec.Template.Spec.Containers = []corev1.Container{{
 		Name: "main", Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{"memory": resource.MustParse(memory)}},
@@ -99,7 +98,7 @@ func (f fixture) image(app string, policy corev1.PullPolicy, on ...int) fixture 
 func (f fixture) budget(app string, least int32) fixture {
 	f[feed.Registry+"poddisruptionbudgets/shop/"+app] = &policyv1.PodDisruptionBudget{
 		ObjectMeta: meta("shop", "of-"+app), Spec: policyv1.PodDisruptionBudgetSpec{
-			MinAvailable: ptr.To(intstr.FromInt32(least)), Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": app}},
+			MinAvailable: new(intstr.FromInt32(least)), Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": app}},
 		},
 	}
 	return f

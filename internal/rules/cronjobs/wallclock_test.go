@@ -40,7 +40,7 @@ func TestNextAtClockChanges(t *testing.T) {
 		}
 		at, _ := time.Parse(time.RFC3339, test.after)
 		var times []string
-		for range strings.Split(test.want, ",") {
+		for range strings.SplitSeq(test.want, ",") {
 			at = Next(cronJob, at)
 			times = append(times, at.Format("02 15:04-07"))
 		}

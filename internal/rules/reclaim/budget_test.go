@@ -12,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/tools/record"
-	"k8s.io/utils/ptr"
 )
 
 func TestTrimKeepsNamespacesWithinTheirBudget(t *testing.T) {
@@ -65,7 +64,7 @@ func TestTrimKeepsNamespacesWithinTheirBudget(t *testing.T) {
 			}
 			pv.Spec.StorageClassName = "local"
 			pv.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("10Mi")}
-			pv.Status.LastPhaseTransitionTime = ptr.To(minute(life[1]))
+			pv.Status.LastPhaseTransitionTime = new(minute(life[1]))
 			if i == 0 && c.change != nil {
 				c.change(pv)
 			}

@@ -9,7 +9,6 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 )
 
 // pairs reads "key=value;key=value", in which @ stands for Reloader's domain.
@@ -32,7 +31,7 @@ func workload(own, template string) *appsv1.StatefulSet {
 		ImagePullSecrets: []corev1.LocalObjectReference{name("pull")},
 		InitContainers: []corev1.Container{{EnvFrom: []corev1.EnvFromSource{
 			{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: name("init")}},
-			{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: name("init"), Optional: ptr.To(true)}},
+			{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: name("init"), Optional: new(true)}},
 		}}},
 		Containers: []corev1.Container{{Env: []corev1.EnvVar{
 			{Value: "plain"},

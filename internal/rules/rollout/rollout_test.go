@@ -9,7 +9,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/utils/ptr"
 )
 
 func TestPolicyValues(t *testing.T) {
@@ -42,7 +41,7 @@ func TestOutcomeOfADeployment(t *testing.T) {
 		"failed, rolled back": {2, 2, 0, 2, []appsv1.DeploymentCondition{back, failed}, Outcome{Failed, "it crashed", true}},
 	} {
 		d := &appsv1.Deployment{
-			ObjectMeta: metav1.ObjectMeta{Generation: 2}, Spec: appsv1.DeploymentSpec{Replicas: ptr.To[int32](2)},
+			ObjectMeta: metav1.ObjectMeta{Generation: 2}, Spec: appsv1.DeploymentSpec{Replicas: new(int32(2))},
 			Status: appsv1.DeploymentStatus{
 				ObservedGeneration: c.observed, Conditions: c.conditions,
 				Replicas: c.replicas, UpdatedReplicas: c.updated, AvailableReplicas: c.available,

@@ -135,8 +135,8 @@ func (w *walker) walkStruct(v reflect.Value, field string) {
 		}
 	default:
 		if w.names[t] == nil {
-			for i := range t.NumField() {
-				w.names[t] = append(w.names[t], typeName(t)+"."+t.Field(i).Name)
+			for field := range t.Fields() {
+				w.names[t] = append(w.names[t], typeName(t)+"."+field.Name)
 			}
 		}
 		for i, name := range w.names[t] {

@@ -97,7 +97,7 @@ func TestDescribeShard(t *testing.T) {
 		},
 	} {
 		alive := map[string]bool{}
-		for _, id := range strings.Fields(test.alive) {
+		for id := range strings.FieldsSeq(test.alive) {
 			alive[id] = true
 		}
 		got := describeShard(test.status, alive, strings.ToUpper)

@@ -14,7 +14,7 @@ import (
 
 func fivePeers(shards ...adminapi.ShardStatus) *adminapi.Status {
 	status := &adminapi.Status{PeerID: "a", Name: "a", Shards: shards}
-	for _, id := range strings.Fields("a b c d e") {
+	for id := range strings.FieldsSeq("a b c d e") {
 		status.Peers = append(status.Peers, adminapi.PeerStatus{PeerID: id, Name: id, State: "alive"})
 	}
 	return status

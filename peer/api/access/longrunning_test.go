@@ -26,7 +26,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/kubernetes/pkg/serviceaccount"
-	"k8s.io/utils/ptr"
 
 	"shoal/peer/api/access"
 	"shoal/peer/api/keys"
@@ -356,7 +355,7 @@ func TestLongRunningRequestsEndWithTheirTokensObjects(t *testing.T) {
 	ofAccount := n.open(n.accountToken(nil))
 
 	// A pod needs its token during its grace period: https://github.com/kubernetes/kubernetes/issues/122568
-	n.check(pods.Delete(t.Context(), "job", metav1.DeleteOptions{GracePeriodSeconds: ptr.To[int64](600)}))
+	n.check(pods.Delete(t.Context(), "job", metav1.DeleteOptions{GracePeriodSeconds: new(int64(600))}))
 	n.wantOpenAfterRecheck(ofPod)
 	n.check(pods.Delete(t.Context(), "job", *metav1.NewDeleteOptions(0)))
 	n.createPod("job")

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"k8s.io/client-go/rest"
@@ -151,8 +152,8 @@ func (c *Cluster) onStop(f func() error) { c.stop = append(c.stop, f) }
 // Stop stops everything in reverse order of starting, and returns the first error.
 func (c *Cluster) Stop() error {
 	var first error
-	for i := len(c.stop) - 1; i >= 0; i-- {
-		if err := c.stop[i](); err != nil && first == nil {
+	for _, stop := range slices.Backward(c.stop) {
+		if err := stop(); err != nil && first == nil {
 			first = err
 		}
 	}

@@ -129,8 +129,7 @@ func (m corruptMarker) TransformFromStorage(ctx context.Context, data []byte, da
 
 // markUnreadable adds the key to the error for an unreadable value. That tells upstream's registry that the object may be deleted unsafely.
 func markUnreadable(key string, err error) error {
-	var corrupt *corruptError
-	if errors.As(err, &corrupt) {
+	if corrupt, ok := errors.AsType[*corruptError](err); ok {
 		return kstorage.NewCorruptObjError(key, corrupt)
 	}
 	return err

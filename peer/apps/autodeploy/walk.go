@@ -118,8 +118,7 @@ func beingWritten(file *os.File) bool {
 
 // pathErrorText returns the text of a file error without the path.
 func pathErrorText(err error) string {
-	var path *fs.PathError
-	if errors.As(err, &path) {
+	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		return path.Err.Error()
 	}
 	return err.Error()

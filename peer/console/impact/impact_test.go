@@ -58,7 +58,7 @@ func manifest(t *testing.T, line string) *unstructured.Unstructured {
 		u.SetName(name)
 	}
 	u.SetUID(types.UID(u.GetName()))
-	for _, owner := range strings.Fields(fields[3]) {
+	for owner := range strings.FieldsSeq(fields[3]) {
 		u.SetOwnerReferences(append(u.GetOwnerReferences(), metav1.OwnerReference{UID: types.UID(owner), Controller: new(true)}))
 	}
 	return u
@@ -67,7 +67,7 @@ func manifest(t *testing.T, line string) *unstructured.Unstructured {
 func TestLosses(t *testing.T) {
 	var objects []Object
 	manifests := map[string]*unstructured.Unstructured{"gone": manifest(t, "v1 | Pod | gone")}
-	for _, line := range strings.Split(strings.TrimSpace(shop), "\n") {
+	for line := range strings.SplitSeq(strings.TrimSpace(shop), "\n") {
 		u := manifest(t, line)
 		resource, _ := meta.UnsafeGuessKindToResource(u.GroupVersionKind())
 		o := Object{u, u.GetKind(), resource.GroupResource()}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/utils/ptr"
 	"sigs.k8s.io/yaml"
 
 	"shoal/peer/health/problems"
@@ -36,7 +35,7 @@ func TestConditionsAreThoseOfTheRules(t *testing.T) {
 	for _, c := range Merge(Judge(Metrics{Host: "b", DiskFree: 4, DiskSize: 100}, noon), Judge(Metrics{
 		Host: "a", Shards: []Shard{{1, 3, 2, 0, 1}, {2, 3, 1, 0, 1}}, Peers: map[string]bool{"c": false},
 		DiskFree: 30e9, DiskSize: 100e9, DiskFills: 1e6,
-		ClockAhead: ptr.To(-2 * time.Second), Certificates: map[string]time.Time{"ca": noon}, Sites: []Site{{Ends: noon.Add(-time.Hour)}},
+		ClockAhead: new(-2 * time.Second), Certificates: map[string]time.Time{"ca": noon}, Sites: []Site{{Ends: noon.Add(-time.Hour)}},
 		Backups: &Backups{Due: noon.Add(-3 * time.Hour), Failed: true, Unchecked: true},
 		Folders: 1, Pods: []*corev1.Pod{crashing}, Undelivered: "it refuses", Store: Store{Bytes: 9, Limit: 10, NearlyFull: true, Largest: "shop"},
 		Syncs: Syncs{Slow: 1, Longest: 7 * time.Second}, Outages: map[string]Outages{"c": {Recent: 3, Longest: 4200 * time.Millisecond}},

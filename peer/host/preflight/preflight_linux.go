@@ -149,7 +149,7 @@ func probeCgroups() error {
 		return err
 	}
 	have := map[string]bool{}
-	for _, name := range strings.Fields(string(unified)) {
+	for name := range strings.FieldsSeq(string(unified)) {
 		have[name] = true
 	}
 	var missing []string

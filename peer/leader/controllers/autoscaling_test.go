@@ -78,13 +78,13 @@ func utilization(percent int32) autoscalingv2.ResourceMetricSource {
 
 func average(name corev1.ResourceName, value string) autoscalingv2.ResourceMetricSource {
 	return autoscalingv2.ResourceMetricSource{Name: name, Target: autoscalingv2.MetricTarget{
-		Type: autoscalingv2.AverageValueMetricType, AverageValue: ptr.To(resource.MustParse(value)),
+		Type: autoscalingv2.AverageValueMetricType, AverageValue: new(resource.MustParse(value)),
 	}}
 }
 
 func policy(kind autoscalingv2.HPAScalingPolicyType, value int32) *autoscalingv2.HPAScalingRules {
 	return &autoscalingv2.HPAScalingRules{
-		StabilizationWindowSeconds: ptr.To[int32](0), Policies: []autoscalingv2.HPAScalingPolicy{{Type: kind, Value: value, PeriodSeconds: 60}},
+		StabilizationWindowSeconds: new(int32(0)), Policies: []autoscalingv2.HPAScalingPolicy{{Type: kind, Value: value, PeriodSeconds: 60}},
 	}
 }
 
@@ -107,20 +107,24 @@ func TestAutoscaling(t *testing.T) {
 			want: 3, current: "400m", able: "SucceededRescale", limited: "ScaleUpLimit"},
 		"container-alone": {replicas: 2, cpu: "150m", memory: "1Mi", metric: utilization(100), container: "c", want: 3, current: "150m", able: "SucceededRescale", limited: "DesiredWithinRange"},
 		"up-by-the-least": {replicas: 2, cpu: "400m", memory: "1Mi", metric: utilization(100), want: 3, current: "400m", able: "SucceededRescale", limited: "ScaleUpLimit",
-			behavior: up(&autoscalingv2.HPAScalingRules{SelectPolicy: ptr.To(autoscalingv2.MinChangePolicySelect), Policies: []autoscalingv2.HPAScalingPolicy{
-				{Type: autoscalingv2.PodsScalingPolicy, Value: 1, PeriodSeconds: 60}, {Type: autoscalingv2.PercentScalingPolicy, Value: 100, PeriodSeconds: 60},
-			}})},
+			behavior: up(&autoscalingv2.HPAScalingRules{SelectPolicy: new(autoscalingv2.MinChangePolicySelect),
+				Policies: []autoscalingv2.HPAScalingPolicy{
+					{Type: autoscalingv2.PodsScalingPolicy, Value: 1, PeriodSeconds: 60},
+					{Type: autoscalingv2.PercentScalingPolicy, Value: 100, PeriodSeconds: 60},
+				}})},
 		"own-tolerance": {replicas: 2, cpu: "150m", memory: "1Mi", metric: utilization(100), want: 2, current: "150m", able: "ReadyForNewScale", limited: "DesiredWithinRange",
-			behavior: up(&autoscalingv2.HPAScalingRules{Tolerance: ptr.To(resource.MustParse("0.6"))})},
-		"at-least-min": {replicas: 4, cpu: "1m", memory: "1Mi", metric: utilization(100), least: ptr.To[int32](3), behavior: down(&autoscalingv2.HPAScalingRules{StabilizationWindowSeconds: ptr.To[int32](0)}),
-			want: 3, current: "1m", able: "SucceededRescale", limited: "TooFewReplicas"},
+			behavior: up(&autoscalingv2.HPAScalingRules{Tolerance: new(resource.MustParse("0.6"))})},
+		"at-least-min": {replicas: 4, cpu: "1m", memory: "1Mi", metric: utilization(100), least: new(int32(3)),
+			behavior: down(&autoscalingv2.HPAScalingRules{StabilizationWindowSeconds: new(int32(0))}),
+			want:     3, current: "1m", able: "SucceededRescale", limited: "TooFewReplicas"},
 		"at-most-max": {replicas: 2, cpu: "2", memory: "1Mi", metric: utilization(100), behavior: up(policy(autoscalingv2.PodsScalingPolicy, 100)),
 			want: 10, current: "2", able: "SucceededRescale", limited: "TooManyReplicas"},
 		"down-waits": {replicas: 4, cpu: "1m", memory: "1Mi", metric: utilization(100), want: 4, current: "1m", able: "ScaleDownStabilized", limited: "DesiredWithinRange"},
 		"down-by-half": {replicas: 4, cpu: "1m", memory: "1Mi", metric: utilization(100), behavior: down(policy(autoscalingv2.PercentScalingPolicy, 50)),
 			want: 2, current: "1m", able: "SucceededRescale", limited: "ScaleDownLimit"},
 		"down-disabled": {replicas: 4, cpu: "1m", memory: "1Mi", metric: utilization(100), want: 4, current: "1m", able: "ReadyForNewScale", limited: "ScaleDownLimit",
-			behavior: down(&autoscalingv2.HPAScalingRules{StabilizationWindowSeconds: ptr.To[int32](0), SelectPolicy: ptr.To(autoscalingv2.DisabledPolicySelect)})},
+			behavior: down(&autoscalingv2.HPAScalingRules{StabilizationWindowSeconds: new(int32(0)),
+				SelectPolicy: new(autoscalingv2.DisabledPolicySelect)})},
 	} {
 		decided[name] = c.scale(t, "scaled-"+name)
 	}

@@ -11,7 +11,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 )
 
 // TestLimitRange: missing values get their defaults, and values out of range are refused with a reason.
@@ -47,7 +46,7 @@ func TestLimitRange(t *testing.T) {
 func TestTokens(t *testing.T) {
 	namespace(t, "tokens")
 	must(client.CoreV1().ServiceAccounts("tokens").Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "robot"}}, metav1.CreateOptions{}))(t)
-	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{ExpirationSeconds: ptr.To[int64](600)}}
+	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{ExpirationSeconds: new(int64(600))}}
 	token := must(client.CoreV1().ServiceAccounts("tokens").CreateToken(t.Context(), "robot", request, metav1.CreateOptions{}))(t).Status
 	if left := token.ExpirationTimestamp.Sub(metav1.Now().Time).Seconds(); left < 500 || left > 600 {
 		t.Errorf("it expires in %v s", left)
@@ -96,7 +95,9 @@ func TestOwnerCycle(t *testing.T) {
 	owned := func(name string, by *corev1.ConfigMap) *corev1.ConfigMap {
 		object := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name}}
 		if by != nil {
-			object.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "ConfigMap", Name: by.Name, UID: by.UID, BlockOwnerDeletion: ptr.To(true)}}
+			object.OwnerReferences = []metav1.OwnerReference{{
+				APIVersion: "v1", Kind: "ConfigMap", Name: by.Name, UID: by.UID, BlockOwnerDeletion: new(true),
+			}}
 		}
 		return object
 	}

@@ -10,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes/fake"
-	"k8s.io/utils/ptr"
 )
 
 // TestObsoleteAttachmentsAreDeleted: their driver no longer requires attachments, and their node no longer uses the volume.
@@ -27,7 +26,8 @@ func TestObsoleteAttachmentsAreDeleted(t *testing.T) {
 		}}
 	}
 	objects := []runtime.Object{
-		&storagev1.CSIDriver{ObjectMeta: meta("local"), Spec: storagev1.CSIDriverSpec{AttachRequired: ptr.To(false)}}, &storagev1.CSIDriver{ObjectMeta: meta("cloud")},
+		&storagev1.CSIDriver{ObjectMeta: meta("local"), Spec: storagev1.CSIDriverSpec{AttachRequired: new(false)}},
+		&storagev1.CSIDriver{ObjectMeta: meta("cloud")},
 		volume("idle", "local"), volume("busy", "local"), volume("disk", "cloud"),
 		&corev1.Node{ObjectMeta: meta("a"), Status: corev1.NodeStatus{VolumesInUse: []corev1.UniqueVolumeName{"kubernetes.io/csi/local^busy"}}},
 		attachment("needless", "local", "idle", "a"), attachment("in-use", "local", "busy", "a"), attachment("needed", "cloud", "disk", "a"),

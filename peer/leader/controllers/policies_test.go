@@ -12,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/client-go/dynamic"
-	"k8s.io/utils/ptr"
 	policyv1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 )
 
@@ -21,7 +20,7 @@ func TestPolicyWithAMissingPortGetsAnEvent(t *testing.T) {
 	namespace(t, "ports")
 	must(client.CoreV1().Pods("ports").Create(t.Context(), pod("web"), metav1.CreateOptions{}))(t)
 	p := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: "web"}, Spec: networkingv1.NetworkPolicySpec{
-		Ingress: []networkingv1.NetworkPolicyIngressRule{{Ports: []networkingv1.NetworkPolicyPort{{Port: ptr.To(intstr.FromString("http"))}}}},
+		Ingress: []networkingv1.NetworkPolicyIngressRule{{Ports: []networkingv1.NetworkPolicyPort{{Port: new(intstr.FromString("http"))}}}},
 	}}
 	must(client.NetworkingV1().NetworkPolicies("ports").Create(t.Context(), p, metav1.CreateOptions{}))(t)
 	eventually(t, func() error {

@@ -10,7 +10,6 @@ import (
 	resourcev1 "k8s.io/api/resource/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 )
 
 // TestDevicesAreAllocatedWithTheBinding: both are one transaction, through the API and the store.
@@ -31,7 +30,7 @@ func TestDevicesAreAllocatedWithTheBinding(t *testing.T) {
 	create(api.ResourceSlices().Create(t.Context(), &resourcev1.ResourceSlice{
 		ObjectMeta: metav1.ObjectMeta{Name: "gadgets-" + namespace},
 		Spec: resourcev1.ResourceSliceSpec{
-			Driver: driver, NodeName: ptr.To("with-gadget"), Pool: resourcev1.ResourcePool{Name: "with-gadget", ResourceSliceCount: 1},
+			Driver: driver, NodeName: new("with-gadget"), Pool: resourcev1.ResourcePool{Name: "with-gadget", ResourceSliceCount: 1},
 			Devices: []resourcev1.Device{{Name: "a"}},
 		},
 	}, metav1.CreateOptions{}))
@@ -44,7 +43,7 @@ func TestDevicesAreAllocatedWithTheBinding(t *testing.T) {
 	pod, err := f.client.CoreV1().Pods(namespace).Create(t.Context(), &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "user"},
 		Spec: corev1.PodSpec{
-			ResourceClaims: []corev1.PodResourceClaim{{Name: "gadget", ResourceClaimName: ptr.To("gadget")}},
+			ResourceClaims: []corev1.PodResourceClaim{{Name: "gadget", ResourceClaimName: new("gadget")}},
 			Containers:     []corev1.Container{{Name: "c", Image: "c", Resources: corev1.ResourceRequirements{Claims: []corev1.ResourceClaim{{Name: "gadget"}}}}},
 		},
 	}, metav1.CreateOptions{})
@@ -76,10 +75,11 @@ func TestSharedDeviceIsAllocatedOnce(t *testing.T) {
 	}
 	must(resources.DeviceClasses().Create(t.Context(), &resourcev1.DeviceClass{ObjectMeta: metav1.ObjectMeta{Name: "fabric"}, Spec: resourcev1.DeviceClassSpec{
 		Selectors:            []resourcev1.DeviceSelector{{CEL: &resourcev1.CELDeviceSelector{Expression: `device.driver == "` + driver + `"`}}},
-		ExtendedResourceName: ptr.To("example.org/fabric"),
+		ExtendedResourceName: new("example.org/fabric"),
 	}}, metav1.CreateOptions{}))
 	must(resources.ResourceSlices().Create(t.Context(), &resourcev1.ResourceSlice{ObjectMeta: metav1.ObjectMeta{Name: "fabric"}, Spec: resourcev1.ResourceSliceSpec{
-		Driver: driver, AllNodes: ptr.To(true), Pool: resourcev1.ResourcePool{Name: "all", ResourceSliceCount: 1}, Devices: []resourcev1.Device{{Name: "a"}},
+		Driver: driver, AllNodes: new(true), Pool: resourcev1.ResourcePool{Name: "all", ResourceSliceCount: 1},
+		Devices: []resourcev1.Device{{Name: "a"}},
 	}}, metav1.CreateOptions{}))
 	namespace := f.namespace(t)
 	for _, name := range []string{"one", "other"} {

@@ -50,10 +50,10 @@ func TestUnhealthyPodEvictionPolicies(t *testing.T) {
 	}{
 		"the default with an unmet budget":       {nil, 2, false},
 		"the default with a met budget":          {nil, 1, true},
-		"IfHealthyBudget with an unmet budget":   {ptr.To(policyv1.IfHealthyBudget), 2, false},
-		"IfHealthyBudget with a met budget":      {ptr.To(policyv1.IfHealthyBudget), 1, true},
-		"AlwaysAllow with an unmet budget":       {ptr.To(policyv1.AlwaysAllow), 2, true},
-		"AlwaysAllow with a budget that is met ": {ptr.To(policyv1.AlwaysAllow), 1, true},
+		"IfHealthyBudget with an unmet budget":   {new(policyv1.IfHealthyBudget), 2, false},
+		"IfHealthyBudget with a met budget":      {new(policyv1.IfHealthyBudget), 1, true},
+		"AlwaysAllow with an unmet budget":       {new(policyv1.AlwaysAllow), 2, true},
+		"AlwaysAllow with a budget that is met ": {new(policyv1.AlwaysAllow), 1, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, map[string]string{"node-a": "4"})
@@ -62,7 +62,7 @@ func TestUnhealthyPodEvictionPolicies(t *testing.T) {
 			f.place(t, namespace, "sick", "node-a", false)
 			budgets := f.client.PolicyV1().PodDisruptionBudgets(namespace)
 			_, err := budgets.Create(t.Context(), &policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Name: "guard"}, Spec: policyv1.PodDisruptionBudgetSpec{
-				Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "x"}}, MinAvailable: ptr.To(intstr.FromInt32(c.available)),
+				Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "x"}}, MinAvailable: new(intstr.FromInt32(c.available)),
 				UnhealthyPodEvictionPolicy: c.policy,
 			}}, metav1.CreateOptions{})
 			if err != nil {
@@ -118,7 +118,8 @@ func TestDeploymentCountsTerminatingPods(t *testing.T) {
 		t.Fatal(err)
 	}
 	counts("2 2 2 2 0 1")
-	if err := f.client.CoreV1().Pods(namespace).Delete(t.Context(), victim.Name, metav1.DeleteOptions{GracePeriodSeconds: ptr.To[int64](0)}); err != nil {
+	if err := f.client.CoreV1().Pods(namespace).Delete(t.Context(), victim.Name,
+		metav1.DeleteOptions{GracePeriodSeconds: new(int64(0))}); err != nil {
 		t.Fatal(err)
 	}
 	counts("2 2 2 2 0 0")
@@ -130,8 +131,8 @@ func TestJobWithManualSelector(t *testing.T) {
 	namespace := f.namespace(t)
 	f.place(t, namespace, "orphan", "node-a", true)
 	job := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "work"}, Spec: batchv1.JobSpec{
-		ManualSelector: ptr.To(true), Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "x"}},
-		Completions: ptr.To[int32](2), Parallelism: ptr.To[int32](2), Template: appTemplate(),
+		ManualSelector: new(true), Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "x"}},
+		Completions: new(int32(2)), Parallelism: new(int32(2)), Template: appTemplate(),
 	}}
 	job.Spec.Template.Spec.RestartPolicy = corev1.RestartPolicyNever
 	made, err := f.client.BatchV1().Jobs(namespace).Create(t.Context(), job, metav1.CreateOptions{})
@@ -174,8 +175,8 @@ func TestEndpointSliceFields(t *testing.T) {
 	}
 	namespace := f.namespace(t)
 	svc, err := f.client.CoreV1().Services(namespace).Create(t.Context(), &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "front", Labels: map[string]string{"team": "blue"}}, Spec: corev1.ServiceSpec{
-		Selector: map[string]string{"app": "x"}, TrafficDistribution: ptr.To(corev1.ServiceTrafficDistributionPreferSameZone),
-		Ports: []corev1.ServicePort{{Name: "http", Port: 80, TargetPort: intstr.FromString("web"), AppProtocol: ptr.To("kubernetes.io/h2c")}},
+		Selector: map[string]string{"app": "x"}, TrafficDistribution: new(corev1.ServiceTrafficDistributionPreferSameZone),
+		Ports: []corev1.ServicePort{{Name: "http", Port: 80, TargetPort: intstr.FromString("web"), AppProtocol: new("kubernetes.io/h2c")}},
 	}}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)

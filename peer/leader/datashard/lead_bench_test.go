@@ -18,7 +18,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer/protobuf"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes/scheme"
-	"k8s.io/utils/ptr"
 
 	"shoal/consensus/store"
 	"shoal/internal/cputime"
@@ -157,20 +156,24 @@ func storedPods(b *testing.B, count, nodes int) []store.KV {
 				VolumeMounts: []corev1.VolumeMount{{Name: "kube-api-access", MountPath: "/var/run/secrets/kubernetes.io/serviceaccount", ReadOnly: true}},
 			}},
 			RestartPolicy: corev1.RestartPolicyAlways, DNSPolicy: corev1.DNSClusterFirst, ServiceAccountName: "default",
-			SchedulerName: corev1.DefaultSchedulerName, Priority: ptr.To[int32](0), TerminationGracePeriodSeconds: ptr.To[int64](30),
+			SchedulerName: corev1.DefaultSchedulerName, Priority: new(int32(0)), TerminationGracePeriodSeconds: new(int64(30)),
 			Tolerations: []corev1.Toleration{
-				{Key: corev1.TaintNodeNotReady, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: ptr.To[int64](5)},
-				{Key: corev1.TaintNodeUnreachable, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: ptr.To[int64](5)},
+				{Key: corev1.TaintNodeNotReady, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute,
+					TolerationSeconds: new(int64(5))},
+				{Key: corev1.TaintNodeUnreachable, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute,
+					TolerationSeconds: new(int64(5))},
 			},
 			Volumes: []corev1.Volume{{Name: "kube-api-access", VolumeSource: corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{
-				Sources: []corev1.VolumeProjection{{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token", ExpirationSeconds: ptr.To[int64](3607)}}},
+				Sources: []corev1.VolumeProjection{{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{
+					Path: "token", ExpirationSeconds: new(int64(3607)),
+				}}},
 			}}}},
 		}
 		if i%podsPerSet == 0 {
 			list = append(list, inStore(b, feed.Registry+"replicasets/"+namespace+"/"+set, &appsv1.ReplicaSet{
 				ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: set, UID: types.UID(set)},
 				Spec: appsv1.ReplicaSetSpec{
-					Replicas: ptr.To[int32](podsPerSet), Selector: &metav1.LabelSelector{MatchLabels: labels},
+					Replicas: new(int32(podsPerSet)), Selector: &metav1.LabelSelector{MatchLabels: labels},
 					Template: corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: spec},
 				},
 				Status: appsv1.ReplicaSetStatus{Replicas: podsPerSet, ReadyReplicas: podsPerSet, AvailableReplicas: podsPerSet, FullyLabeledReplicas: podsPerSet},
@@ -182,7 +185,9 @@ func storedPods(b *testing.B, count, nodes int) []store.KV {
 		list = append(list, inStore(b, feed.Pods+namespace+"/"+name, &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{
 				Namespace: namespace, Name: name, UID: types.UID(fmt.Sprint("uid-", i)), Labels: labels, CreationTimestamp: since,
-				OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: placement.KindReplicaSet, Name: set, UID: types.UID(set), Controller: ptr.To(true)}},
+				OwnerReferences: []metav1.OwnerReference{{
+					APIVersion: "apps/v1", Kind: placement.KindReplicaSet, Name: set, UID: types.UID(set), Controller: new(true),
+				}},
 			},
 			Spec: spec,
 			Status: corev1.PodStatus{
@@ -194,8 +199,9 @@ func storedPods(b *testing.B, count, nodes int) []store.KV {
 					{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: since},
 				},
 				ContainerStatuses: []corev1.ContainerStatus{{
-					Name: "main", Ready: true, Started: ptr.To(true), Image: "registry.example.com/team/app:1.2.3", ContainerID: "containerd://0123456789abcdef",
-					State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: since}},
+					Name: "main", Ready: true, Started: new(true), Image: "registry.example.com/team/app:1.2.3",
+					ContainerID: "containerd://0123456789abcdef",
+					State:       corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: since}},
 				}},
 			},
 		}, i))

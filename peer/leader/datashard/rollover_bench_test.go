@@ -16,7 +16,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/record"
-	"k8s.io/utils/ptr"
 
 	"shoal/consensus/store"
 	"shoal/internal/testkit/polling"
@@ -145,7 +144,7 @@ func (r *rollover) run(ctx context.Context, q *feed.Queue) {
 					ledger.Remove(pod.UID)
 				}
 			case pod.DeletionTimestamp != nil:
-				work = append(work, placement.Change{Verb: placement.Delete, Object: pod, UID: pod.UID, GracePeriodSeconds: ptr.To[int64](0)})
+				work = append(work, placement.Change{Verb: placement.Delete, Object: pod, UID: pod.UID, GracePeriodSeconds: new(int64(0))})
 			case pod.Spec.NodeName != "" && !placement.Ready(pod):
 				r.ledgers[pod.Spec.NodeName].Upsert(pod)
 				ready := pod.DeepCopy()

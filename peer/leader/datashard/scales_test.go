@@ -12,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/client-go/dynamic"
-	"k8s.io/utils/ptr"
 )
 
 // TestBudgetReadsTheScaleOfACustomResource: between an eviction and the operator's replacement, the budget knows that a pod is missing.
@@ -29,7 +28,8 @@ func TestBudgetReadsTheScaleOfACustomResource(t *testing.T) {
 	}
 	_, err := f.client.PolicyV1().PodDisruptionBudgets(namespace).Create(t.Context(), &policyv1.PodDisruptionBudget{
 		ObjectMeta: metav1.ObjectMeta{Name: "guard"},
-		Spec:       policyv1.PodDisruptionBudgetSpec{Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "x"}}, MaxUnavailable: ptr.To(intstr.FromInt32(1))},
+		Spec: policyv1.PodDisruptionBudgetSpec{Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "x"}},
+			MaxUnavailable: new(intstr.FromInt32(1))},
 	}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -45,7 +45,7 @@ func TestBudgetReadsTheScaleOfACustomResource(t *testing.T) {
 		})
 	}
 	status(3, 1)
-	if err := f.client.CoreV1().Pods(namespace).Delete(t.Context(), "db-0", metav1.DeleteOptions{GracePeriodSeconds: ptr.To[int64](0)}); err != nil {
+	if err := f.client.CoreV1().Pods(namespace).Delete(t.Context(), "db-0", metav1.DeleteOptions{GracePeriodSeconds: new(int64(0))}); err != nil {
 		t.Fatal(err)
 	}
 	status(2, 0)

@@ -8,7 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 
 	"shoal/placement"
 	"shoal/runtime/capacity"
@@ -17,7 +16,7 @@ import (
 // TestForeignPodsAreReported: a leader learns the requests of another shard's pod, and the fields that affinity and preemption read.
 func TestForeignPodsAreReported(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "elsewhere", Name: "p", UID: "u", Labels: map[string]string{"app": "db"}}}
-	pod.Spec.NodeName, pod.Spec.Priority = "n1", ptr.To[int32](7)
+	pod.Spec.NodeName, pod.Spec.Priority = "n1", new(int32(7))
 	pod.Spec.Containers = []corev1.Container{{
 		Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{"cpu": resource.MustParse("300m"),
 			"example.com/gpu": resource.MustParse("1")}},

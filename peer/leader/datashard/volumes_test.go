@@ -9,7 +9,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/storage/volume"
-	"k8s.io/utils/ptr"
 )
 
 // TestVolumeIsBoundWithItsPod: a WaitForFirstConsumer claim gets the volume that exists on one node, and the pod gets that node once the claim is
@@ -25,7 +24,8 @@ func TestVolumeIsBoundWithItsPod(t *testing.T) {
 		}
 	}
 	create(f.client.StorageV1().StorageClasses().Create(t.Context(), &storagev1.StorageClass{
-		ObjectMeta: metav1.ObjectMeta{Name: "disks-" + namespace}, Provisioner: volume.NotSupportedProvisioner, VolumeBindingMode: ptr.To(storagev1.VolumeBindingWaitForFirstConsumer),
+		ObjectMeta: metav1.ObjectMeta{Name: "disks-" + namespace}, Provisioner: volume.NotSupportedProvisioner,
+		VolumeBindingMode: new(storagev1.VolumeBindingWaitForFirstConsumer),
 	}, metav1.CreateOptions{}))
 	pv, err := f.client.CoreV1().PersistentVolumes().Create(t.Context(), &corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{Name: "disk-" + namespace},
@@ -43,7 +43,7 @@ func TestVolumeIsBoundWithItsPod(t *testing.T) {
 	create(f.client.CoreV1().PersistentVolumeClaims(namespace).Create(t.Context(), &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Name: "data"},
 		Spec: corev1.PersistentVolumeClaimSpec{
-			StorageClassName: ptr.To("disks-" + namespace), AccessModes: modes, Resources: corev1.VolumeResourceRequirements{Requests: quantity},
+			StorageClassName: new("disks-" + namespace), AccessModes: modes, Resources: corev1.VolumeResourceRequirements{Requests: quantity},
 		},
 	}, metav1.CreateOptions{}))
 	create(f.client.CoreV1().Pods(namespace).Create(t.Context(), &corev1.Pod{

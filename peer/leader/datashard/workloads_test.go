@@ -11,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"k8s.io/utils/ptr"
 )
 
 func appTemplate() corev1.PodTemplateSpec {
@@ -54,8 +53,8 @@ func TestJobThroughTheAPI(t *testing.T) {
 	namespace := f.namespace(t)
 	jobs := f.client.BatchV1().Jobs(namespace)
 	job := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "work"}, Spec: batchv1.JobSpec{
-		Completions: ptr.To[int32](3), Parallelism: ptr.To[int32](2), CompletionMode: ptr.To(batchv1.IndexedCompletion),
-		BackoffLimitPerIndex: ptr.To[int32](1), Template: appTemplate(), TTLSecondsAfterFinished: ptr.To[int32](1),
+		Completions: new(int32(3)), Parallelism: new(int32(2)), CompletionMode: new(batchv1.IndexedCompletion),
+		BackoffLimitPerIndex: new(int32(1)), Template: appTemplate(), TTLSecondsAfterFinished: new(int32(1)),
 	}}
 	job.Spec.Template.Spec.RestartPolicy = corev1.RestartPolicyNever
 	if _, err := jobs.Create(t.Context(), job, metav1.CreateOptions{}); err != nil {
@@ -103,7 +102,7 @@ func TestSuspendedJobDeletesItsPods(t *testing.T) {
 	f := newFixture(t, map[string]string{"node-a": "1"})
 	namespace := f.namespace(t)
 	jobs := f.client.BatchV1().Jobs(namespace)
-	job := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "work"}, Spec: batchv1.JobSpec{Parallelism: ptr.To[int32](3), Template: appTemplate()}}
+	job := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "work"}, Spec: batchv1.JobSpec{Parallelism: new(int32(3)), Template: appTemplate()}}
 	job.Spec.Template.Spec.RestartPolicy = corev1.RestartPolicyNever
 	job.Spec.Template.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("600m")}
 	created, err := jobs.Create(t.Context(), job, metav1.CreateOptions{})
@@ -140,7 +139,8 @@ func TestStatefulSetThroughTheAPI(t *testing.T) {
 	namespace := f.namespace(t)
 	sets := f.client.AppsV1().StatefulSets(namespace)
 	set := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Name: "db"}, Spec: appsv1.StatefulSetSpec{
-		Replicas: ptr.To[int32](2), Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "x"}}, Template: appTemplate(), ServiceName: "db",
+		Replicas: new(int32(2)), Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "x"}}, Template: appTemplate(),
+		ServiceName: "db",
 	}}
 	if _, err := sets.Create(t.Context(), set, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
@@ -148,7 +148,7 @@ func TestStatefulSetThroughTheAPI(t *testing.T) {
 	grow := func() {
 		for _, pod := range f.pods(t, namespace) {
 			if pod.DeletionTimestamp != nil {
-				_ = f.client.CoreV1().Pods(namespace).Delete(t.Context(), pod.Name, metav1.DeleteOptions{GracePeriodSeconds: ptr.To[int64](0)})
+				_ = f.client.CoreV1().Pods(namespace).Delete(t.Context(), pod.Name, metav1.DeleteOptions{GracePeriodSeconds: new(int64(0))})
 			} else if pod.Spec.NodeName != "" && pod.Status.Phase == corev1.PodPending {
 				f.ready(t, &pod)
 			}
@@ -188,7 +188,7 @@ func TestDaemonSetThroughTheAPI(t *testing.T) {
 		t.Fatal(err)
 	}
 	budget := &policyv1.PodDisruptionBudget{ObjectMeta: metav1.ObjectMeta{Name: "guard"}, Spec: policyv1.PodDisruptionBudgetSpec{
-		Selector: selector, MinAvailable: ptr.To(intstr.FromInt32(1)),
+		Selector: selector, MinAvailable: new(intstr.FromInt32(1)),
 	}}
 	if _, err := f.client.PolicyV1().PodDisruptionBudgets(namespace).Create(t.Context(), budget, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)

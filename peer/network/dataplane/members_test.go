@@ -16,7 +16,6 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"shoal/mesh/membership"
 	"shoal/mesh/services"
@@ -82,7 +81,9 @@ func TestHealthChecks(t *testing.T) {
 		return &discoveryv1.EndpointSlice{
 			ObjectMeta:  metav1.ObjectMeta{Namespace: key.Namespace, Name: "web-1", Labels: map[string]string{discoveryv1.LabelServiceName: key.Name}},
 			AddressType: discoveryv1.AddressTypeIPv4,
-			Endpoints:   []discoveryv1.Endpoint{{Addresses: []string{"10.32.0.2"}, NodeName: ptr.To(node), Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(ready)}}},
+			Endpoints: []discoveryv1.Endpoint{{
+				Addresses: []string{"10.32.0.2"}, NodeName: new(node), Conditions: discoveryv1.EndpointConditions{Ready: new(ready)},
+			}},
 		}
 	}
 	index := services.NewIndex()

@@ -17,7 +17,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/kubernetes/scheme"
-	"k8s.io/utils/ptr"
 
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
@@ -137,7 +136,7 @@ func TestAnIngressOpensAndClosesPorts(t *testing.T) {
 	web := &networkingv1.Ingress{
 		ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "shop"},
 		Spec: networkingv1.IngressSpec{
-			IngressClassName: ptr.To("shoal"), TLS: []networkingv1.IngressTLS{{SecretName: "web"}},
+			IngressClassName: new("shoal"), TLS: []networkingv1.IngressTLS{{SecretName: "web"}},
 			DefaultBackend: &networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: "web", Port: networkingv1.ServiceBackendPort{Number: 80}}},
 		},
 	}

@@ -13,7 +13,6 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
-	"google.golang.org/protobuf/proto"
 
 	"shoal/mesh/gateway/control"
 )
@@ -70,7 +69,7 @@ func ownerLabels(labels []*dto.LabelPair) []*dto.LabelPair {
 		}
 		parts := append(strings.SplitN(label.GetValue(), "/", 4), "", "", "")
 		return []*dto.LabelPair{
-			{Name: proto.String("kind"), Value: &parts[0]}, {Name: proto.String("namespace"), Value: &parts[1]}, {Name: proto.String("name"), Value: &parts[2]},
+			{Name: new("kind"), Value: &parts[0]}, {Name: new("namespace"), Value: &parts[1]}, {Name: new("name"), Value: &parts[2]},
 		}
 	}
 	return nil

@@ -138,7 +138,7 @@ func (w *Writer) gatewayStatus(o *gatewayv1.Gateway, status gatewayv1.GatewaySta
 	}
 	status.Addresses = nil
 	for _, address := range have {
-		status.Addresses = append(status.Addresses, gatewayv1.GatewayStatusAddress{Type: ptr.To(gatewayv1.IPAddressType), Value: address})
+		status.Addresses = append(status.Addresses, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.IPAddressType), Value: address})
 	}
 	if programmed := meta.FindStatusCondition(conditions, string(gatewayv1.GatewayConditionProgrammed)); problem != "" && programmed.Status == metav1.ConditionTrue {
 		programmed.Status = metav1.ConditionFalse

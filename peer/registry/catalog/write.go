@@ -17,7 +17,6 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
-	"k8s.io/utils/ptr"
 	"sigs.k8s.io/yaml"
 
 	"shoal/internal/sleep"
@@ -81,7 +80,7 @@ func (c *Catalog) apply(ctx context.Context, resource string, meta metav1.Object
 	if err != nil {
 		return err
 	}
-	options := metav1.PatchOptions{FieldManager: fieldManager, Force: ptr.To(true)}
+	options := metav1.PatchOptions{FieldManager: fieldManager, Force: new(true)}
 	for deadline, installed := time.Now().Add(establishTimeout), false; ; installed = true {
 		_, err := c.resource(resource, meta.Namespace).Patch(ctx, meta.Name, types.ApplyPatchType, data, options)
 		switch {

@@ -85,8 +85,7 @@ func (r *Reader) unseal(key Key) error {
 		return fmt.Errorf("%w: give %s", kind, with)
 	}
 	clear, err := age.Decrypt(r.r, key...)
-	var wrong *age.NoIdentityMatchError
-	if errors.As(err, &wrong) {
+	if _, ok := errors.AsType[*age.NoIdentityMatchError](err); ok {
 		return fmt.Errorf("%w, and what was given does not open it: give %s", kind, with)
 	}
 	if err != nil {

@@ -221,7 +221,7 @@ func ParseKeep(text string) (Keep, error) {
 		return Keep{Last: n}, nil
 	}
 	var keep Keep
-	for _, part := range strings.Split(text, ",") {
+	for part := range strings.SplitSeq(text, ",") {
 		name, number, _ := strings.Cut(strings.TrimSpace(part), "=")
 		n, err := strconv.Atoi(number)
 		into := map[string]*int{"last": &keep.Last, "daily": &keep.Daily, "weekly": &keep.Weekly}[name]

@@ -99,9 +99,9 @@ func TestWhatStays(t *testing.T) {
 		}
 		gone := keep.Superseded(made)
 		var stay []string
-		for i := len(made) - 1; i >= 0; i-- {
+		for i, m := range slices.Backward(made) {
 			if !slices.Contains(gone, i) {
-				stay = append(stay, made[i].Format("02 15"))
+				stay = append(stay, m.Format("02 15"))
 			}
 		}
 		if got := strings.Join(stay, ", "); got != want {

@@ -9,7 +9,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -166,16 +165,16 @@ func genSpread(t *rapid.T) corev1.TopologySpreadConstraint {
 		WhenUnsatisfiable: pick(t, "kind", corev1.DoNotSchedule, corev1.ScheduleAnyway),
 	}
 	if chance(t, "affinity policy", 3) {
-		c.NodeAffinityPolicy = ptr.To(pick(t, "policy", corev1.NodeInclusionPolicyHonor, corev1.NodeInclusionPolicyIgnore))
+		c.NodeAffinityPolicy = new(pick(t, "policy", corev1.NodeInclusionPolicyHonor, corev1.NodeInclusionPolicyIgnore))
 	}
 	if chance(t, "taints policy", 3) {
-		c.NodeTaintsPolicy = ptr.To(pick(t, "policy", corev1.NodeInclusionPolicyHonor, corev1.NodeInclusionPolicyIgnore))
+		c.NodeTaintsPolicy = new(pick(t, "policy", corev1.NodeInclusionPolicyHonor, corev1.NodeInclusionPolicyIgnore))
 	}
 	if chance(t, "match keys", 3) {
 		c.MatchLabelKeys = []string{"rev", "none"}
 	}
 	if c.WhenUnsatisfiable == corev1.DoNotSchedule && chance(t, "domains", 3) {
-		c.MinDomains = ptr.To(rapid.Int32Range(1, 4).Draw(t, "domains"))
+		c.MinDomains = new(rapid.Int32Range(1, 4).Draw(t, "domains"))
 	}
 	return c
 }
@@ -186,14 +185,14 @@ func genPod(t *rapid.T, name string, rich bool) *corev1.Pod {
 	p.Labels = map[string]string{"app": pick(t, "app", "web", "db"), "rev": pick(t, "rev", "1", "2")}
 	p.CreationTimestamp = metav1.NewTime(start)
 	p.Spec.SchedulerName = "default-scheduler"
-	p.Spec.Priority = ptr.To(rapid.Int32Range(-1, 2).Draw(t, "priority"))
+	p.Spec.Priority = new(rapid.Int32Range(-1, 2).Draw(t, "priority"))
 	for i := range rapid.IntRange(1, 2).Draw(t, "containers") {
 		p.Spec.Containers = append(p.Spec.Containers, genContainer(t, fmt.Sprintf("c%d", i)))
 	}
 	if chance(t, "init", 4) {
 		init := genContainer(t, "init")
 		if chance(t, "sidecar", 2) {
-			init.RestartPolicy = ptr.To(corev1.ContainerRestartPolicyAlways)
+			init.RestartPolicy = new(corev1.ContainerRestartPolicyAlways)
 		}
 		p.Spec.InitContainers = []corev1.Container{init}
 	}
@@ -204,7 +203,9 @@ func genPod(t *rapid.T, name string, rich bool) *corev1.Pod {
 		p.Spec.Resources = &corev1.ResourceRequirements{Requests: list("cpu", pick(t, "cpu", "", "1", "2500m"), "memory", pick(t, "memory", "", "1Gi"))}
 	}
 	if chance(t, "owned", 3) {
-		p.OwnerReferences = []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: pick(t, "owner", "ReplicaSet", "StatefulSet"), Name: "set", UID: "set", Controller: ptr.To(true)}}
+		p.OwnerReferences = []metav1.OwnerReference{{
+			APIVersion: "apps/v1", Kind: pick(t, "owner", "ReplicaSet", "StatefulSet"), Name: "set", UID: "set", Controller: new(true),
+		}}
 	}
 	if chance(t, "affinity", 3) {
 		p.Spec.Affinity = &corev1.Affinity{
@@ -242,13 +243,13 @@ func enrich(t *rapid.T, p *corev1.Pod) {
 		p.Spec.TopologySpreadConstraints = append(p.Spec.TopologySpreadConstraints, genSpread(t))
 	}
 	if chance(t, "never", 6) {
-		p.Spec.PreemptionPolicy = ptr.To(corev1.PreemptNever)
+		p.Spec.PreemptionPolicy = new(corev1.PreemptNever)
 	}
 	if chance(t, "nominated", 6) {
 		p.Status.NominatedNodeName = fmt.Sprintf("n%02d", rapid.IntRange(0, 6).Draw(t, "nominated to"))
 	}
 	if chance(t, "host users", 10) {
-		p.Spec.HostUsers, p.Spec.HostNetwork = ptr.To(false), true
+		p.Spec.HostUsers, p.Spec.HostNetwork = new(false), true
 	}
 }
 

@@ -13,7 +13,6 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	corev1helpers "k8s.io/component-helpers/scheduling/corev1"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -187,7 +186,7 @@ func TestAgreesAcrossShards(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		objects := genCluster(t)
 		pod := genPod(t, "new", true)
-		pod.Namespace, pod.Spec.Priority, pod.Status.NominatedNodeName = "two", ptr.To[int32](3), ""
+		pod.Namespace, pod.Spec.Priority, pod.Status.NominatedNodeName = "two", new(int32(3)), ""
 		sharePorts(objects)
 		leaveOutMeant(objects, pod)
 		// Nodes do not report pods that another leader has nominated.

@@ -10,7 +10,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
 	"shoal/placement"
@@ -19,11 +18,12 @@ import (
 // genStorage draws classes, drivers, volumes and claims in namespace one.
 func genStorage(t *rapid.T, nodes int) []placement.Object {
 	objects := []placement.Object{
-		&storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "now"}, Provisioner: "csi.example", VolumeBindingMode: ptr.To(storagev1.VolumeBindingImmediate)},
+		&storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "now"}, Provisioner: "csi.example",
+			VolumeBindingMode: new(storagev1.VolumeBindingImmediate)},
 		&storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "later"}, Provisioner: pick(t, "provisioner", "csi.example", "kubernetes.io/no-provisioner"),
-			VolumeBindingMode: ptr.To(storagev1.VolumeBindingWaitForFirstConsumer), AllowedTopologies: genTopologies(t)},
+			VolumeBindingMode: new(storagev1.VolumeBindingWaitForFirstConsumer), AllowedTopologies: genTopologies(t)},
 		&storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: "csi.example"}, Spec: storagev1.CSIDriverSpec{
-			StorageCapacity: ptr.To(chance(t, "counts capacity", 2)), PreventPodSchedulingIfMissing: ptr.To(chance(t, "prevents", 3))}},
+			StorageCapacity: new(chance(t, "counts capacity", 2)), PreventPodSchedulingIfMissing: new(chance(t, "prevents", 3))}},
 	}
 	for i := range nodes {
 		if chance(t, "csi node", 3) {
@@ -31,7 +31,7 @@ func genStorage(t *rapid.T, nodes int) []placement.Object {
 		}
 		driver := storagev1.CSINodeDriver{Name: "csi.example", NodeID: "x"}
 		if chance(t, "limit", 2) {
-			driver.Allocatable = &storagev1.VolumeNodeResources{Count: ptr.To(rapid.Int32Range(0, 3).Draw(t, "count"))}
+			driver.Allocatable = &storagev1.VolumeNodeResources{Count: new(rapid.Int32Range(0, 3).Draw(t, "count"))}
 		}
 		n := &storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("n%02d", i)}}
 		if !chance(t, "no driver", 4) {
@@ -42,7 +42,7 @@ func genStorage(t *rapid.T, nodes int) []placement.Object {
 	if chance(t, "capacity", 2) {
 		objects = append(objects, &storagev1.CSIStorageCapacity{ObjectMeta: metav1.ObjectMeta{Namespace: "one", Name: "space"}, StorageClassName: "later",
 			NodeTopology: pick(t, "space for", &metav1.LabelSelector{}, &metav1.LabelSelector{MatchLabels: map[string]string{corev1.LabelTopologyZone: "a"}}),
-			Capacity:     ptr.To(resource.MustParse(pick(t, "space", "1Gi", "4Gi", "9Gi")))})
+			Capacity:     new(resource.MustParse(pick(t, "space", "1Gi", "4Gi", "9Gi")))})
 	}
 	for i := range rapid.IntRange(0, 4).Draw(t, "volumes") {
 		objects = append(objects, genVolume(t, i))
@@ -53,7 +53,7 @@ func genStorage(t *rapid.T, nodes int) []placement.Object {
 	for i := range rapid.IntRange(0, 2).Draw(t, "attachments") {
 		a := &storagev1.VolumeAttachment{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("a", i)}}
 		a.Spec = storagev1.VolumeAttachmentSpec{Attacher: "csi.example", NodeName: fmt.Sprintf("n%02d", rapid.IntRange(0, nodes-1).Draw(t, "node"))}
-		a.Spec.Source.PersistentVolumeName = ptr.To(fmt.Sprint("v", rapid.IntRange(0, 4).Draw(t, "volume")))
+		a.Spec.Source.PersistentVolumeName = new(fmt.Sprint("v", rapid.IntRange(0, 4).Draw(t, "volume")))
 		objects = append(objects, a)
 	}
 	return objects
@@ -86,7 +86,7 @@ func genVolume(t *rapid.T, i int) *corev1.PersistentVolume {
 
 func genClaim(t *rapid.T, i, nodes int) *corev1.PersistentVolumeClaim {
 	c := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "one", Name: fmt.Sprint("c", i), Annotations: map[string]string{}}}
-	c.Spec.StorageClassName = ptr.To(pick(t, "class", "now", "later", "later", "later", "missing"))
+	c.Spec.StorageClassName = new(pick(t, "class", "now", "later", "later", "later", "missing"))
 	c.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{pick(t, "mode", corev1.ReadWriteOnce, corev1.ReadWriteOncePod)}
 	c.Spec.Resources.Requests = list("storage", pick(t, "size", "1Gi", "2Gi", "4Gi"))
 	if chance(t, "bound", 2) {
@@ -106,7 +106,7 @@ func genClaim(t *rapid.T, i, nodes int) *corev1.PersistentVolumeClaim {
 	if chance(t, "ephemeral", 4) {
 		c.Name = "new-scratch"
 		if !chance(t, "foreign", 4) {
-			c.OwnerReferences = []metav1.OwnerReference{{Kind: "Pod", Name: "new", UID: "uid-new", Controller: ptr.To(true)}}
+			c.OwnerReferences = []metav1.OwnerReference{{Kind: "Pod", Name: "new", UID: "uid-new", Controller: new(true)}}
 		}
 	}
 	return c
@@ -167,7 +167,7 @@ func TestVolumesAgreeWithUpstream(t *testing.T) {
 		}
 		pod := genPod(t, "new", false)
 		pod.Namespace, pod.Spec.Affinity = "one", nil
-		pod.Spec.Priority = ptr.To[int32](2)
+		pod.Spec.Priority = new(int32(2))
 		genVolumes(t, pod, true)
 		sharePorts(objects)
 		t.Logf("%v", dump(append(slices.Clone(objects), pod)))

@@ -12,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"shoal/placement"
 	"shoal/placement/schedule"
@@ -117,7 +116,7 @@ func (c *Case) Prepare() *Run {
 	for i := range c.Placed {
 		p := c.placed(-1 - i)
 		p.Spec.NodeName = nodeName(i % c.Nodes)
-		p.Status.StartTime = ptr.To(metav1.NewTime(now))
+		p.Status.StartTime = new(metav1.NewTime(now))
 		r.view.Upsert(p)
 	}
 	for i := range c.Pods {
@@ -214,7 +213,7 @@ func low(p *corev1.Pod) { requestCPU(p, "900m") }
 
 func high(p *corev1.Pod) {
 	requestCPU(p, "3")
-	p.Spec.Priority = ptr.To[int32](10)
+	p.Spec.Priority = new(int32(10))
 }
 
 func inZone(p *corev1.Pod) {

@@ -84,7 +84,7 @@ func readProcesses(path string, pids map[int]bool) error {
 	if err != nil {
 		return err
 	}
-	for _, field := range strings.Fields(string(data)) {
+	for field := range strings.FieldsSeq(string(data)) {
 		pid, err := strconv.Atoi(field)
 		if err != nil {
 			return fmt.Errorf("%s: %w", path, err)

@@ -54,8 +54,7 @@ func unauthorized(err error) bool {
 	if errors.Is(err, docker.ErrInvalidAuthorization) {
 		return true
 	}
-	var unexpected remoteerrors.ErrUnexpectedStatus
-	if errors.As(err, &unexpected) {
+	if unexpected, ok := errors.AsType[remoteerrors.ErrUnexpectedStatus](err); ok {
 		return unexpected.StatusCode == http.StatusUnauthorized || unexpected.StatusCode == http.StatusForbidden
 	}
 	return err != nil && (strings.Contains(err.Error(), "401 Unauthorized") || strings.Contains(err.Error(), "403 Forbidden"))

@@ -69,8 +69,7 @@ type walk struct {
 func (s *stage) hostsFile(text string) (string, error) {
 	var file hostsFile
 	if err := toml.Unmarshal([]byte(text), &file); err != nil {
-		var decode *toml.DecodeError
-		if errors.As(err, &decode) {
+		if decode, ok := errors.AsType[*toml.DecodeError](err); ok {
 			line, _ := decode.Position()
 			return "", &lineError{line, err}
 		}

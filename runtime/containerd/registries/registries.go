@@ -92,8 +92,7 @@ func (s *stage) all() error {
 	}
 	text, err = s.hostsFile(text)
 	if err != nil {
-		var at *lineError
-		if errors.As(err, &at) {
+		if at, ok := errors.AsType[*lineError](err); ok {
 			return fmt.Errorf("%s, line %d: %w", name, at.line, at.err)
 		}
 		return fmt.Errorf("%s: %w", name, err)

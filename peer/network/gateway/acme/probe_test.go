@@ -161,7 +161,7 @@ func TestProbeConnectsToNoInternalAddress(t *testing.T) {
 	if fmt.Sprint(n.dialed) != "[192.0.2.53:53]" || strings.Contains(describe([]sighting{seen}), "10.0.0.") {
 		t.Errorf("it dialed %v, and says %q", n.dialed, describe([]sighting{seen}))
 	}
-	for _, address := range strings.Fields(`0.0.0.0 0.1.2.3 127.0.0.1 10.1.2.3 172.16.0.1 192.168.0.1 169.254.0.1 100.64.0.1 168.63.129.16 192.0.0.1
+	for address := range strings.FieldsSeq(`0.0.0.0 0.1.2.3 127.0.0.1 10.1.2.3 172.16.0.1 192.168.0.1 169.254.0.1 100.64.0.1 168.63.129.16 192.0.0.1
 		198.18.0.1 224.0.0.1 255.255.255.255 :: ::1 fe80::1 fd00::1 fec0::1 ff02::1 ::ffff:10.0.0.1 64:ff9b::a00:1 2002:a00:1:: 2001::1`) {
 		if isPublic(netip.MustParseAddr(address)) {
 			t.Errorf("%s counts as public", address)

@@ -294,7 +294,7 @@ func (l *gatewayListener) routeKinds(g *gateway) {
 	l.kinds = wanted
 	for _, kind := range wanted {
 		l.status.SupportedKinds = append(l.status.SupportedKinds,
-			gatewayv1.RouteGroupKind{Group: ptr.To(gatewayv1.Group(gatewayv1.GroupName)), Kind: kind})
+			gatewayv1.RouteGroupKind{Group: new(gatewayv1.Group(gatewayv1.GroupName)), Kind: kind})
 	}
 }
 

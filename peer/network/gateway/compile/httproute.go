@@ -188,9 +188,9 @@ func pathEdit(from *gatewayv1.HTTPPathModifier) *table.PathEdit {
 	case from == nil:
 		return nil
 	case from.Type == gatewayv1.FullPathHTTPPathModifier:
-		return &table.PathEdit{Full: ptr.To(ptr.Deref(from.ReplaceFullPath, ""))}
+		return &table.PathEdit{Full: new(ptr.Deref(from.ReplaceFullPath, ""))}
 	}
-	return &table.PathEdit{Prefix: ptr.To(ptr.Deref(from.ReplacePrefixMatch, ""))}
+	return &table.PathEdit{Prefix: new(ptr.Deref(from.ReplacePrefixMatch, ""))}
 }
 
 func cors(from *gatewayv1.HTTPCORSFilter) *table.CORS {

@@ -21,7 +21,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	"sigs.k8s.io/yaml"
 
@@ -153,7 +152,9 @@ func parse(t *testing.T, document string, into any) {
 func serviceAt(s *corev1.Service, ip string) services.Service {
 	slice := &discoveryv1.EndpointSlice{AddressType: discoveryv1.AddressTypeIPv4, Endpoints: []discoveryv1.Endpoint{{Addresses: []string{ip}}}}
 	for _, port := range s.Spec.Ports {
-		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: ptr.To(port.Name), Port: ptr.To(port.Port), Protocol: ptr.To(cmp.Or(port.Protocol, corev1.ProtocolTCP))})
+		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{
+			Name: new(port.Name), Port: new(port.Port), Protocol: new(cmp.Or(port.Protocol, corev1.ProtocolTCP)),
+		})
 	}
 	return services.Service{Service: s, Slices: []*discoveryv1.EndpointSlice{slice}}
 }

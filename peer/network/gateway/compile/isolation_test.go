@@ -3,6 +3,7 @@ package compile
 import (
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -234,9 +235,7 @@ func compileSites(t *testing.T, rt *rapid.T, cluster Cluster, sites []site) Resu
 		documents = append(documents, s.documents(fmt.Sprint("s", n))...)
 	}
 	own := objects(t, strings.Join(documents, "\n---\n"))
-	for name, service := range own.Objects.(written).services {
-		cluster.Objects.(written).services[name] = service
-	}
+	maps.Copy(cluster.Objects.(written).services, own.Objects.(written).services)
 	cluster.Ingresses, cluster.HTTPRoutes = own.Ingresses, own.HTTPRoutes
 	r := Compile(cluster)
 	slices.Reverse(cluster.Ingresses)

@@ -143,8 +143,8 @@ func (c *compiler) ancestors() {
 		for _, g := range p.gateways {
 			statuses = append(statuses, gatewayv1.PolicyAncestorStatus{
 				AncestorRef: gatewayv1.ParentReference{
-					Group: ptr.To(gatewayv1.Group(gatewayv1.GroupName)), Kind: ptr.To(gatewayv1.Kind("Gateway")),
-					Namespace: ptr.To(gatewayv1.Namespace(g.Namespace)), Name: gatewayv1.ObjectName(g.Name),
+					Group: new(gatewayv1.Group(gatewayv1.GroupName)), Kind: new(gatewayv1.Kind("Gateway")),
+					Namespace: new(gatewayv1.Namespace(g.Namespace)), Name: gatewayv1.ObjectName(g.Name),
 				},
 				ControllerName: Controller, Conditions: []metav1.Condition{p.accepted, p.resolved},
 			})

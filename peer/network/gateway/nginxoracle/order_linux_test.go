@@ -21,7 +21,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/utils/ptr"
 
 	"shoal/internal/testkit/polling"
 	"shoal/internal/testkit/testport"
@@ -97,7 +96,7 @@ func (l location) ingress(host string, age int) *networkingv1.Ingress {
 		o.Annotations = map[string]string{nginx.Prefix + "use-regex": "true"}
 	}
 	paths := &networkingv1.HTTPIngressRuleValue{Paths: []networkingv1.HTTPIngressPath{{Path: l.path, PathType: &l.kind}}}
-	o.Spec.IngressClassName = ptr.To("nginx")
+	o.Spec.IngressClassName = new("nginx")
 	o.Spec.Rules = []networkingv1.IngressRule{{Host: host, IngressRuleValue: networkingv1.IngressRuleValue{HTTP: paths}}}
 	return o
 }
