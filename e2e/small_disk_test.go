@@ -152,6 +152,13 @@ func (s *smallDisk) dfAndPrune(t *testing.T) {
 		}
 		return nil
 	})
+	// Below this mark, the node's next round would remove cached images between the report and the prune.
+	polling.Until(t, time.Second, soon, "the node has collected its images", func(context.Context) error {
+		if disk, _ := s.df(t); disk.Free < disk.Marks.Alert {
+			return fmt.Errorf("%d bytes are free, and the mark is %d", disk.Free, disk.Marks.Alert)
+		}
+		return nil
+	})
 	text := s.remote(t, "df")
 	t.Log("\n" + text)
 	wants(t, text, s.peer.Name+", disk of "+s.peer.Dir, "cached images", "peer image prune --all", "kept volumes", "log archive", "registry")
