@@ -28,9 +28,12 @@ const (
 	V05
 	V06
 	V07
+	V08
 
 	// Current is the level of this binary.
-	Current = V07
+	Current = V08
+	// Oldest is the level of the last release. Peers and clients below it are refused.
+	Oldest = Current - 1
 )
 
 // String returns the release that introduced the level.

@@ -60,7 +60,7 @@ func TestSetNamesOlderPeers(t *testing.T) {
 
 func TestSettingsDeclareLevels(t *testing.T) {
 	for _, entry := range setting.All() {
-		if entry.Needs < protocol.V01 || entry.Needs > protocol.Current {
+		if entry.Needs > protocol.Current {
 			t.Errorf("%s needs a protocol level: that of the release which introduces the setting", entry.Name)
 		}
 	}

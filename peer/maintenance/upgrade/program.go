@@ -113,7 +113,7 @@ type about struct {
 }
 
 // Release is the version that this source belongs to. docs/formats.md says which commits are releases.
-const Release = "0.7"
+const Release = "0.8"
 
 // About returns the value that `peer version -o json` prints for this binary. Ask parses that output.
 func About(version string) any { return about{Version: version, Release: Release, Formats: Own()} }
