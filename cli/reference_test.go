@@ -232,40 +232,60 @@ func settingsReference() string {
 
 const upgradesPage = "../docs/upgrades-reference.md"
 
-// withLevelTable returns the page on upgrades with the current table of the features and settings that need newer peers.
+// withLevelTable returns the page on upgrades with the current table of levels, which is the first paragraph of its section.
 func withLevelTable(t *testing.T) string {
-	const head = "| feature | needs | while a peer is older |\n|---|---|---|\n"
+	const heading = "## Versions that features need\n\n"
 	page, err := os.ReadFile(upgradesPage)
 	if err != nil {
 		t.Fatal(err)
 	}
-	before, rest, found := strings.Cut(string(page), head)
+	before, rest, found := strings.Cut(string(page), heading)
 	if !found {
-		t.Fatalf("%s lacks the table of levels", upgradesPage)
+		t.Fatalf("%s lacks the heading %q", upgradesPage, heading)
 	}
-	_, after, _ := strings.Cut(rest, "\n\n")
+	text := before + heading + levelTable(protocol.Features(), setting.All())
+	if _, after, more := strings.Cut(rest, "\n\n"); more {
+		text += "\n" + after
+	}
+	return text
+}
+
+// levelTable lists the features and settings that need newer peers, or says that there are none.
+func levelTable(features []protocol.Feature, settings []*setting.Setting) string {
 	var rows strings.Builder
-	for level := protocol.Current; level > protocol.V01; level-- {
-		for _, f := range protocol.Features() {
-			if f.Exposes {
-				f.Otherwise = "**" + f.Otherwise + "**"
-			}
-			if f.Needs == level {
-				fmt.Fprintf(&rows, "| [%s](%s) | %s | %s |\n", f.Name, f.Page, level, f.Otherwise)
-			}
+	for _, f := range features {
+		if f.Exposes {
+			f.Otherwise = "**" + f.Otherwise + "**"
 		}
-		var names []string
-		for _, entry := range setting.All() {
-			if entry.Needs == level && entry != setting.DNSNames { // protocol.DNSNames has its row
-				names = append(names, "`"+entry.Name+"`")
-			}
-		}
-		if len(names) > 0 {
-			fmt.Fprintf(&rows, "| [`peer set`](settings.md) %s | %s | the command names the older peers, which ignore the value |\n",
-				strings.Join(names, ", "), level)
+		fmt.Fprintf(&rows, "| [%s](%s) | %s | %s |\n", f.Name, f.Page, f.Needs, f.Otherwise)
+	}
+	var names []string
+	for _, entry := range settings {
+		if entry.Needs == protocol.Current {
+			names = append(names, "`"+entry.Name+"`")
 		}
 	}
-	return before + head + rows.String() + "\n" + after
+	if len(names) > 0 {
+		fmt.Fprintf(&rows, "| [`peer set`](settings.md) %s | %s | the command names the older peers, which ignore the value |\n",
+			strings.Join(names, ", "), protocol.Current)
+	}
+	if rows.Len() == 0 {
+		return fmt.Sprintf("Every feature and setting of %s works beside peers of %s.\n", protocol.Current, protocol.Oldest)
+	}
+	return "| feature | needs | while a peer is older |\n|---|---|---|\n" + rows.String()
+}
+
+func TestLevelTable(t *testing.T) {
+	features := []protocol.Feature{{Name: "locks", Needs: protocol.Current, Page: "locks.md", Otherwise: "doors stay open", Exposes: true}}
+	got := levelTable(features, []*setting.Setting{{Name: "old"}, {Name: "new", Needs: protocol.Current}})
+	want := fmt.Sprintf("| feature | needs | while a peer is older |\n|---|---|---|\n| [locks](locks.md) | %s | **doors stay open** |\n"+
+		"| [`peer set`](settings.md) `new` | %[1]s | the command names the older peers, which ignore the value |\n", protocol.Current)
+	if got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+	if got := levelTable(nil, []*setting.Setting{{Name: "old"}}); !strings.HasPrefix(got, "Every feature and setting") {
+		t.Errorf("without declarations: %s", got)
+	}
 }
 
 // escapeMarkdown keeps help text outside back quotes from being read as emphasis or HTML.

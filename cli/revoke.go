@@ -12,7 +12,6 @@ import (
 	"shoal/cli/client/access"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
-	"shoal/internal/rules/protocol"
 	"shoal/peer/pki"
 )
 
@@ -51,13 +50,6 @@ func revoke(ctx context.Context, root *grammar, std stdio.Streams, user string) 
 		fmt.Fprintln(std.Out, stdio.Plain(known.AfterRevocation(user)))
 	}
 	fmt.Fprintln(std.Out, access.BackupAdvice)
-	verifiers, err := access.TokenVerifiers(ctx, client)
-	if err != nil {
-		fmt.Fprintf(std.Err, "warning: a peer before %s would still accept the user's OIDC tokens: %v\n", protocol.TokenRevocation.Needs, err)
-	}
-	if err := verifiers.Require(protocol.TokenRevocation); err != nil {
-		return fmt.Errorf("the revocation is stored, but incomplete: %w", err)
-	}
 	return nil
 }
 

@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"shoal/consensus"
-	"shoal/internal/rules/protocol"
-	"shoal/mesh/membership"
 	"shoal/peer/apps/release"
 )
 
@@ -15,7 +13,6 @@ import (
 func (s *server) serveReleases() (err error) {
 	config := release.Config{
 		API: s.api, History: s.history, Now: s.clock.Now, Log: s.log, BackupsOff: s.backupsOff, VolumeDisk: s.nodes.VolumeDisk,
-		OlderPeers: s.peersWithout(protocol.Releases), WithoutPreviews: s.peersWithout(protocol.Previews),
 		Settings: s.releaseSettings, Records: s.records, LastKnown: s.node.Network().LastKnown.Objects,
 	}
 	if s.volumes != nil {
@@ -25,11 +22,6 @@ func (s *server) serveReleases() (err error) {
 		s.api.ServeReleases(s.releases)
 	}
 	return err
-}
-
-// peersWithout returns a function that lists the members whose version is too old for a feature.
-func (s *server) peersWithout(feature protocol.Feature) func() []string {
-	return func() []string { return membership.Levels(s.members.Members()).Below(feature.Needs) }
 }
 
 func (s *server) releaseSettings(ctx context.Context) (release.Settings, error) {

@@ -11,7 +11,6 @@ import (
 
 	"shoal/consensus"
 	"shoal/internal/rules/nodehealth"
-	"shoal/internal/rules/protocol"
 	"shoal/peer/api"
 	"shoal/peer/api/keys"
 	"shoal/peer/daemon/bootstrap"
@@ -93,7 +92,6 @@ func (s *server) apiConfig(cluster *pki.Cluster, nodes nodeAccess) api.Config {
 		AuditLog: s.Config.AuditLog(), Logger: s.log,
 		Access: clusterAccess{s}, Metrics: alerts.Collector(s.adminServices.state.Scraped), More: &s.edge, Profiling: s.Config.Profiling,
 		BuiltinCRDs: s.builtinCRDs(), NodeDeletionWarnings: s.adminServices.maintenance.NodeDeletionWarnings,
-		WithoutPodGroups: s.peersWithout(protocol.PodGroups), WithoutMainSlice: s.peersWithout(protocol.MainSlice),
 	}
 }
 
@@ -119,9 +117,6 @@ func (n nodeAccess) Usage(ctx context.Context, names []string) map[string]stats.
 
 // clusterAccess implements access.Cluster: the cluster state that the API's authentication depends on.
 type clusterAccess struct{ *server }
-
-// HidesTokens implements access.Cluster.
-func (s clusterAccess) HidesTokens() bool { return bootstrap.HashesSuffice(s.members.Members()) }
 
 // Condemned implements access.Cluster.
 func (s clusterAccess) Condemned() bool { return s.Self.Cluster().Condemned() }

@@ -175,8 +175,7 @@ const kubeletPort = "/kubelet-port"
 func serve(t *testing.T) string {
 	server, log := cluster.Server, slog.Default()
 	releases := must(release.New(release.Config{
-		API: server, History: past, OlderPeers: func() []string { return nil }, Now: time.Now, Log: log,
-		Records: records.New(cluster.Host, time.Now), WithoutPreviews: func() []string { return nil },
+		API: server, History: past, Now: time.Now, Log: log, Records: records.New(cluster.Host, time.Now),
 	}))(t)
 	ui := console.New(t.Context(), console.Config{
 		Name: "here", Host: cluster.Host, Records: records.New(cluster.Host, time.Now), History: past, Rights: server, Access: server.Access(),

@@ -151,10 +151,6 @@ func TestCommitLimits(t *testing.T) {
 	if _, err = a.Plan(t.Context(), "other", releaseapi.Request{Remove: true}); !apierrors.IsNotFound(err) {
 		t.Errorf("removing an unknown release: %v", err)
 	}
-	olderPeers.Store(&[]string{"peer-3"})
-	defer olderPeers.Store(new([]string))
-	_, err = a.Plan(t.Context(), "app", a.request(configMap("config", "2")))
-	a.wantError(err, "upgrade or remove peer-3")
 }
 
 func TestCommitOfTwoUsersAtOnce(t *testing.T) {

@@ -43,9 +43,6 @@ var (
 	service *release.Service
 
 	keepDeleted atomic.Int64
-	olderPeers  atomic.Pointer[[]string]
-	// withoutPreviews are the peers of version 0.5.
-	withoutPreviews atomic.Pointer[[]string]
 	// beforeCommit, if set, runs when a transaction has collected its writes.
 	beforeCommit atomic.Pointer[func() error]
 	// afterPodList, if set, runs once when the service has listed the pods of its namespace.
@@ -100,13 +97,11 @@ func TestMain(m *testing.M) {
 		cluster, admin = c, client
 		past.Archive.Keep()
 		keepDeleted.Store(int64(time.Hour))
-		olderPeers.Store(new([]string))
-		withoutPreviews.Store(new([]string))
 		var err error
 		service, err = release.New(release.Config{
-			API: hookedAPI{c.Server}, History: past, OlderPeers: func() []string { return *olderPeers.Load() }, Log: slog.Default(),
-			Records: records.New(c.Host, time.Now), WithoutPreviews: func() []string { return *withoutPreviews.Load() },
-			Volume: fullVolume, VolumeDisk: volumeDisk,
+			API: hookedAPI{c.Server}, History: past, Log: slog.Default(),
+			Records: records.New(c.Host, time.Now),
+			Volume:  fullVolume, VolumeDisk: volumeDisk,
 			Now: func() time.Time { return time.Now().Add(time.Duration(skew.Load())) },
 		})
 		if err != nil {

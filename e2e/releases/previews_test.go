@@ -307,9 +307,6 @@ func TestPreviewRefusals(t *testing.T) {
 	for _, ttl := range []time.Duration{-time.Hour, time.Minute - time.Second, preview.MaxTTL + time.Second} {
 		refused(ci, "pr-1", ttl, "1m to 30d")
 	}
-	withoutPreviews.Store(&[]string{"old"})
-	refused(ci, "pr-1", time.Hour, "0.6 or later", "old")
-	withoutPreviews.Store(new([]string))
 	cluster.Namespace(t, preview.Namespace(owner.namespace, "taken"))
 	refused(ci, "taken", time.Hour, "is not this preview's")
 	refused((&app{T: t, namespace: "no-such-parent"}).as("admin", user.SystemPrivilegedGroup), "pr-1", time.Hour, "does not exist")

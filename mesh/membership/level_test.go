@@ -2,38 +2,26 @@ package membership
 
 import (
 	"maps"
+	"strconv"
 	"testing"
 
 	"shoal/internal/rules/protocol"
 )
 
-// TestLevels has the tags that the released peers announce.
 func TestLevels(t *testing.T) {
-	tags := func(names ...string) Tags {
-		encoded := map[string]string{}
-		for _, name := range names {
-			encoded[name] = "true"
-		}
-		return decodeTags(encoded)
-	}
-	current := decodeTags(Tags{Level: protocol.Current, Previews: true}.encode("current"))
+	oldest := decodeTags(map[string]string{"lv": strconv.Itoa(int(protocol.Oldest))})
+	current := decodeTags(Tags{Level: protocol.Current}.encode("current"))
 	got := Levels([]Member{
-		{Name: "0.1"},
-		{Name: "interim", Tags: tags("announces")},
-		{Name: "0.2", Tags: tags("hashes", "podgroups")},
-		{Name: "0.5", Tags: tags("hashes", "podgroups", "releases", "registry")},
-		{Name: "0.6", Tags: tags("hashes", "podgroups", "releases", "registry", "previews")},
+		{Name: "unannounced", Tags: decodeTags(map[string]string{"registry": "true"})},
+		{Name: "oldest", Tags: oldest},
 		{Name: "current", Tags: current},
-		{Name: "down", Status: Failed, Tags: tags("previews")},
+		{Name: "down", Status: Failed, Tags: oldest},
 		{Name: "down", Tags: current},
 		{Name: "left", Status: Left},
 		{Name: "removed", Status: Failed, Removed: true},
 		{Name: "guest", Guest: true},
 	})
-	want := protocol.Peers{
-		"0.1": protocol.V01, "interim": protocol.V01, "0.2": protocol.V02, "0.5": protocol.V03, "0.6": protocol.V06,
-		"current": protocol.Current, "down": protocol.V06,
-	}
+	want := protocol.Peers{"unannounced": 0, "oldest": protocol.Oldest, "current": protocol.Current, "down": protocol.Oldest}
 	if !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}

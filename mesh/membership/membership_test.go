@@ -499,8 +499,7 @@ func TestConfigIsChecked(t *testing.T) {
 func TestTagsFit(t *testing.T) {
 	tags := Tags{Zone: strings.Repeat("z", 63), Version: strings.Repeat("v", 32), WireGuardPort: 65535, WireGuardKey: strings.Repeat("k", 44)}
 	all := tags
-	all.MTU, all.Witness, all.Announces, all.Both, all.Hashes, all.PodGroups, all.Bare = 65535, true, true, true, true, true, true
-	all.Registry, all.Releases, all.Previews = true, true, true
+	all.MTU, all.Witness, all.Announces, all.Both, all.Bare, all.Registry = 65535, true, true, true, true, true
 	all.Level = 99
 	for name, tags := range map[int]Tags{253: tags, 63: all} { // the longest name of a Node, and of a peer
 		size := 0

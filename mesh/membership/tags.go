@@ -21,17 +21,15 @@ type Tags struct {
 	Bare          bool   // it has had no replica of a shard since it started
 	API           APIClaim
 
-	// Level is the peer's protocol level; 0 from a peer before 0.7. Read it with [Levels].
+	// Level is the peer's protocol level; 0 if it announces none. [Levels] has those of all members.
 	Level protocol.Level
-	// Hashes, PodGroups, Releases and Previews are how releases up to 0.6 announce their features, and recognize those of others.
-	Hashes, PodGroups, Releases, Previews bool
 
 	// Local is the peer port of a peer behind NAT, in its own network. Direct are the other such peers whose port it reaches without a relay, and
 	// Tunnels those of them whose tunnel packets arrive directly.
 	Local           netip.AddrPort
 	Direct, Tunnels PeerSet
-	// Distance is its round trip to a majority of the peers, in milliseconds; 0 from a peer before 0.6. Near are the peers that are not far from
-	// it, and is empty if Distance is Nearby.
+	// Distance is its round trip to a majority of the peers, in milliseconds. Near are the peers that are not far from it, and is empty if
+	// Distance is Nearby.
 	Distance uint16
 	Near     PeerSet
 }
@@ -47,10 +45,7 @@ const (
 	tagName, tagZone, tagVersion      = "name", "zone", "version"
 	tagWireGuardPort, tagWireGuardKey = "wgport", "wgkey"
 	tagWitness, tagAnnounces, tagMTU  = "witness", "announces", "mtu"
-	tagBoth, tagHashes                = "both", "hashes"
-	tagPodGroups, tagBare             = "podgroups", "bare"
-	tagReleases                       = "releases"
-	tagPreviews                       = "previews"
+	tagBoth, tagBare                  = "both", "bare"
 	tagRegistry                       = "registry"
 	tagAPI, tagAPIReady, tagAPIHolds  = "api", "apiready", "apiholds"
 	tagLocal, tagDirect, tagTunnels   = "local", "direct", "tunnels"
@@ -77,8 +72,8 @@ func (t Tags) encode(name string) map[string]string {
 		}
 	}
 	for key, is := range map[string]bool{
-		tagWitness: t.Witness, tagAnnounces: t.Announces, tagBoth: t.Both, tagHashes: t.Hashes, tagPodGroups: t.PodGroups, tagBare: t.Bare,
-		tagAPIReady: t.API.Ready, tagAPIHolds: t.API.Holds, tagReleases: t.Releases, tagRegistry: t.Registry, tagPreviews: t.Previews,
+		tagWitness: t.Witness, tagAnnounces: t.Announces, tagBoth: t.Both, tagBare: t.Bare,
+		tagAPIReady: t.API.Ready, tagAPIHolds: t.API.Holds, tagRegistry: t.Registry,
 	} {
 		if is {
 			tags[key] = "true"
@@ -102,10 +97,7 @@ func decodeTags(tags map[string]string) Tags {
 		Zone: tags[tagZone], Version: tags[tagVersion], Level: protocol.Level(number(tagLevel)),
 		WireGuardPort: number(tagWireGuardPort), MTU: number(tagMTU), WireGuardKey: tags[tagWireGuardKey],
 		Witness: tags[tagWitness] == "true", Announces: tags[tagAnnounces] == "true", Both: tags[tagBoth] == "true",
-		Hashes: tags[tagHashes] == "true", PodGroups: tags[tagPodGroups] == "true", Bare: tags[tagBare] == "true",
-		Releases: tags[tagReleases] == "true",
-		Previews: tags[tagPreviews] == "true",
-		Registry: tags[tagRegistry] == "true",
-		API:      APIClaim{Address: tags[tagAPI], Ready: tags[tagAPIReady] == "true", Holds: tags[tagAPIHolds] == "true"},
+		Bare: tags[tagBare] == "true", Registry: tags[tagRegistry] == "true",
+		API: APIClaim{Address: tags[tagAPI], Ready: tags[tagAPIReady] == "true", Holds: tags[tagAPIHolds] == "true"},
 	}
 }

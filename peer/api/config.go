@@ -78,17 +78,11 @@ type Config struct {
 	// More adds the metrics of this host's other processes.
 	More prometheus.Gatherer
 
-	// Access provides the cluster state that authentication depends on. If it is nil, join tokens can be created at any
-	// time and are stored unchanged.
+	// Access provides the cluster state that authentication depends on. If it is nil, join tokens can be created at any time.
 	Access access.Cluster
 
 	// BuiltinCRDs delay readiness until they are served. The zero value waits for none.
 	BuiltinCRDs BuiltinCRDs
-
-	// WithoutPodGroups names the peers that do not support pod groups, and would schedule their pods one by one. It may be nil.
-	WithoutPodGroups func() []string
-	// WithoutMainSlice names the peers that would delete the EndpointSlice default/kubernetes as leaders. It may be nil.
-	WithoutMainSlice func() []string
 
 	// AuditLog is the file that gets one JSON line per request, with metadata only. Empty writes none.
 	AuditLog string
@@ -143,9 +137,6 @@ func (c *Config) complete() error {
 
 // plainAccess is the default access.Cluster, which imposes no restrictions.
 type plainAccess struct{}
-
-// HidesTokens implements access.Cluster.
-func (plainAccess) HidesTokens() bool { return false }
 
 // Condemned implements access.Cluster.
 func (plainAccess) Condemned() bool { return false }

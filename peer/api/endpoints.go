@@ -51,11 +51,7 @@ func (s *Server) setKubernetesSlices(ctx context.Context, ports map[uint16][]net
 	for i := range list.Items {
 		have[list.Items[i].Name] = &list.Items[i]
 	}
-	// A leader before 0.7 deletes the slice named after the Service. During a change of leaders, each could delete the other's slice.
-	var main uint16
-	if s.config.WithoutMainSlice == nil || len(s.config.WithoutMainSlice()) == 0 {
-		main = mainPort(ports, have[KubernetesService])
-	}
+	main := mainPort(ports, have[KubernetesService])
 	for _, want := range kubernetesSlices(ports, main, have) {
 		if err := writeSlice(ctx, client, have[want.Name], want); err != nil {
 			return err
@@ -127,7 +123,7 @@ func portOf(slice *discoveryv1.EndpointSlice) uint16 {
 const peersPerSlice = 100
 
 // kubernetesSlices keeps each peer in its current slice, and puts new peers into the first slice with space. The first slice of the port
-// main is the main slice; 0 means that there is none. It is pure.
+// main is the main slice. It is pure.
 func kubernetesSlices(ports map[uint16][]netip.Addr, main uint16, have map[string]*discoveryv1.EndpointSlice) (want []*discoveryv1.EndpointSlice) {
 	for port, addresses := range ports {
 		was := map[string]int{}

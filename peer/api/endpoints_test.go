@@ -13,10 +13,9 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 )
 
-// TestTheMainSliceIsNamedAfterTheService goes through an upgrade, a rollback and a change of ports. A watcher, such as a node's proxy, never sees the
-// Service without a peer that stays.
+// TestTheMainSliceIsNamedAfterTheService begins with the slices of an old data directory, which has no main slice, and changes the ports. A
+// watcher, such as a node's proxy, never sees the Service without a peer that stays.
 func TestTheMainSliceIsNamedAfterTheService(t *testing.T) {
-	defer olderPeers.Store([]string(nil))
 	client := admin.DiscoveryV1().EndpointSlices("default")
 	ofService := metav1.ListOptions{LabelSelector: "kubernetes.io/service-name=kubernetes"}
 	endpoints := func(s *discoveryv1.EndpointSlice) (all []string) {
@@ -25,16 +24,8 @@ func TestTheMainSliceIsNamedAfterTheService(t *testing.T) {
 		}
 		return all
 	}
-	// set returns the stored slices, and the list's version.
-	set := func(older []string, peers ...string) (map[string][]string, string) {
-		olderPeers.Store(older)
-		var all []netip.AddrPort
-		for _, peer := range peers {
-			all = append(all, netip.MustParseAddrPort(peer))
-		}
-		if err := shared.Server.SetKubernetesEndpoints(t.Context(), all); err != nil {
-			t.Fatal(err)
-		}
+	// read returns the stored slices, and the list's version.
+	read := func() (map[string][]string, string) {
 		list := must(client.List(t.Context(), ofService))(t)
 		stored := map[string][]string{}
 		for i := range list.Items {
@@ -42,9 +33,25 @@ func TestTheMainSliceIsNamedAfterTheService(t *testing.T) {
 		}
 		return stored, list.ResourceVersion
 	}
+	set := func(peers ...string) map[string][]string {
+		var all []netip.AddrPort
+		for _, peer := range peers {
+			all = append(all, netip.MustParseAddrPort(peer))
+		}
+		if err := shared.Server.SetKubernetesEndpoints(t.Context(), all); err != nil {
+			t.Fatal(err)
+		}
+		stored, _ := read()
+		return stored
+	}
 	const a, b, stays = "192.0.2.1:7443", "192.0.2.2:7443", "192.0.2.3:8443"
-	old := []string{"old"}
-	seen, version := set(old, stays)
+	set() // deletes the slices of other tests
+	for port, address := range map[int]string{7443: "192.0.2.1", 8443: "192.0.2.3"} {
+		kubectl(t, fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, ports: [{name: https, port: %d}],
+  metadata: {name: kubernetes-%[1]d, labels: {kubernetes.io/service-name: kubernetes}}, endpoints: [{addresses: [%s]}]}`, port, address),
+			"create", "-n", "default", "-f", "-")
+	}
+	seen, version := read()
 	// A user has worked around the missing name.
 	kubectl(t, `{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: kubernetes}, addressType: IPv6}`, "create", "-n", "default", "-f", "-")
 	from := ofService
@@ -53,18 +60,16 @@ func TestTheMainSliceIsNamedAfterTheService(t *testing.T) {
 	defer watcher.Stop()
 
 	for _, step := range []struct {
-		name         string
-		older, peers []string
-		want         map[string][]string
+		name  string
+		peers []string
+		want  map[string][]string
 	}{
-		{"beside 0.6", old, []string{a, stays}, map[string][]string{"kubernetes-7443": {a}, "kubernetes-8443": {stays}}},
-		{"upgraded", nil, []string{stays}, map[string][]string{"kubernetes": {stays}}},
-		{"the port stays", nil, []string{a, b, stays}, map[string][]string{"kubernetes": {stays}, "kubernetes-7443": {a, b}}},
-		{"rolled back", old, []string{a, b, stays}, map[string][]string{"kubernetes-7443": {a, b}, "kubernetes-8443": {stays}}},
-		{"upgraded again", nil, []string{a, b, stays}, map[string][]string{"kubernetes": {a, b}, "kubernetes-8443": {stays}}},
-		{"the port is gone", nil, []string{stays}, map[string][]string{"kubernetes": {stays}}},
+		{"upgraded", []string{a, stays}, map[string][]string{"kubernetes": {a}, "kubernetes-8443": {stays}}},
+		{"the port is gone", []string{stays}, map[string][]string{"kubernetes": {stays}}},
+		{"the port stays", []string{a, b, stays}, map[string][]string{"kubernetes": {stays}, "kubernetes-7443": {a, b}}},
+		{"the other port is gone", []string{stays}, map[string][]string{"kubernetes": {stays}}},
 	} {
-		if stored, _ := set(step.older, step.peers...); !maps.EqualFunc(stored, step.want, slices.Equal) {
+		if stored := set(step.peers...); !maps.EqualFunc(stored, step.want, slices.Equal) {
 			t.Fatalf("%s: %v, want %v", step.name, stored, step.want)
 		}
 		for !maps.EqualFunc(seen, step.want, slices.Equal) {
@@ -84,8 +89,8 @@ func TestTheMainSliceIsNamedAfterTheService(t *testing.T) {
 	for i := range 150 {
 		many = append(many, fmt.Sprintf("10.1.0.%d:7443", 1+i))
 	}
-	set(nil, many...)
-	if stored, _ := set(nil, many[100:]...); len(stored) != 1 || len(stored["kubernetes"]) != 50 {
+	set(many...)
+	if stored := set(many[100:]...); len(stored) != 1 || len(stored["kubernetes"]) != 50 {
 		t.Errorf("after the peers of the main slice have left: %v", stored)
 	}
 }

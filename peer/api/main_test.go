@@ -22,8 +22,6 @@ func TestMain(m *testing.M) {
 	apitest.Main(m, func(c *api.Config) {
 		c.Nodes, c.Profiling = fakeNodes{}, true
 		c.PodCIDRs = []netip.Prefix{podRange}
-		c.WithoutPodGroups = func() []string { names, _ := olderPeers.Load().([]string); return names }
-		c.WithoutMainSlice = c.WithoutPodGroups
 	}, func(c *apitest.Cluster, a kubernetes.Interface) { shared, admin = c, a })
 }
 

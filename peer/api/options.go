@@ -80,7 +80,7 @@ func admissionPlugins(o *kubeoptions.AdmissionOptions, config *Config, guests *g
 	o.GenericAdmission.Plugins.Register(externalAddressesName, func(io.Reader) (admission.Interface, error) {
 		return newExternalAddresses(config), nil
 	})
-	o.GenericAdmission.Plugins.Register(podGroupsName, func(io.Reader) (admission.Interface, error) { return newPodGroups(config), nil })
+	o.GenericAdmission.Plugins.Register(podGroupsName, func(io.Reader) (admission.Interface, error) { return newPodGroups(), nil })
 	o.GenericAdmission.Plugins.Register(readyNodesName, func(io.Reader) (admission.Interface, error) { return newReadyNodes(), nil })
 	o.GenericAdmission.Plugins.Register(nodeIdentityName, func(io.Reader) (admission.Interface, error) { return newNodeIdentity(), nil })
 	o.GenericAdmission.Plugins.Register(guestauth.PluginName, func(io.Reader) (admission.Interface, error) { return guests.Plugin(), nil })

@@ -2,8 +2,6 @@ package api
 
 import (
 	"context"
-	"fmt"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	schedulingv1beta1 "k8s.io/api/scheduling/v1beta1"
@@ -35,28 +33,21 @@ func servedResources() *serverstorage.ResourceConfig {
 // podGroupsName is the name of the admission plugin.
 const podGroupsName = "PodGroupSupport"
 
-// podGroups refuses what would otherwise be accepted and then ignored: pod groups while some peers do not support them, and fields whose
-// feature gates are off. Upstream drops such fields silently before validating admission runs, so this is a mutating plugin.
-type podGroups struct {
-	*admission.Handler
-	older func() []string
-}
+// podGroups refuses fields whose feature gates are off, which would otherwise be accepted and then ignored. Upstream drops such fields
+// silently before validating admission runs, so this is a mutating plugin.
+type podGroups struct{ *admission.Handler }
 
-func newPodGroups(config *Config) *podGroups {
-	return &podGroups{Handler: admission.NewHandler(admission.Create, admission.Update), older: config.WithoutPodGroups}
+func newPodGroups() *podGroups {
+	return &podGroups{Handler: admission.NewHandler(admission.Create, admission.Update)}
 }
 
 // Admit implements admission.MutationInterface.
-func (p *podGroups) Admit(ctx context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
+func (*podGroups) Admit(ctx context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
 	if a.GetSubresource() != "" {
 		return nil
 	}
 	var errs field.ErrorList
 	switch o := a.GetObject().(type) {
-	case *core.Pod:
-		if o.Spec.SchedulingGroup == nil {
-			return nil
-		}
 	case *scheduling.PodGroup:
 		errs = unsupported(field.NewPath("spec"), map[string]bool{
 			"schedulingConstraints": o.Spec.SchedulingConstraints != nil, "resourceClaims": len(o.Spec.ResourceClaims) > 0,
@@ -71,7 +62,7 @@ func (p *podGroups) Admit(ctx context.Context, a admission.Attributes, _ admissi
 			})...)
 		}
 	case *batch.Job:
-		if o.Spec.Scheduling != nil { // only a warning, because earlier releases accepted such Jobs
+		if o.Spec.Scheduling != nil { // only a warning, because deployed manifests may have such Jobs
 			warning.AddWarning(ctx, "", "spec.scheduling is dropped; create a PodGroup and name it in spec.template.spec.schedulingGroup")
 		}
 		return nil
@@ -80,13 +71,6 @@ func (p *podGroups) Admit(ctx context.Context, a admission.Attributes, _ admissi
 	}
 	if len(errs) > 0 {
 		return apierrors.NewInvalid(a.GetKind().GroupKind(), a.GetName(), errs)
-	}
-	if a.GetOperation() != admission.Create || p.older == nil {
-		return nil
-	}
-	if older := p.older(); len(older) > 0 {
-		hosts := strings.Join(older, ", ")
-		return admission.NewForbidden(a, fmt.Errorf("pod groups are unknown to the peers on %s: upgrade or remove them first", hosts))
 	}
 	return nil
 }

@@ -1,7 +1,6 @@
 package api_test
 
 import (
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -11,9 +10,6 @@ import (
 	"shoal/placement"
 	"shoal/placement/turn"
 )
-
-// olderPeers lists the peers that do not support pod groups.
-var olderPeers atomic.Value
 
 func podGroup(name, more string) string {
 	return "{apiVersion: scheduling.k8s.io/v1beta1, kind: PodGroup, metadata: {name: " + name + "}, " +
@@ -49,13 +45,6 @@ func TestPodGroupsAreServed(t *testing.T) {
 		kubectlFails(t, workloadWith(more), []string{"spec.podGroupTemplates[0]." + field, "not supported"}, create...)
 	}
 	kubectlFails(t, podGroup("more", ", preemptionPolicy: Never"), []string{"spec.preemptionPolicy", "not supported"}, create...)
-
-	olderPeers.Store([]string{"old-1", "old-2"})
-	defer olderPeers.Store([]string(nil))
-	for _, manifest := range []string{podGroup("early", ""), podOfGroup("early", "g")} {
-		kubectlFails(t, manifest, []string{"unknown to the peers on old-1, old-2"}, create...)
-	}
-	kubectl(t, "", "-n", "groups", "label", "podgroup/g", "pod/p", "still=changeable")
 }
 
 // TestAPreemptedPodMarksItsGroup: the group is marked if its pods are disrupted together, however many of them one transaction deletes.

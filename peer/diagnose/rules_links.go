@@ -8,7 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/nodehealth"
-	"shoal/internal/rules/protocol"
 	"shoal/peer/health/problems"
 )
 
@@ -35,9 +34,8 @@ func (e *evaluation) linksAt(name string) []failedLink {
 }
 
 var heldLinks = map[nodehealth.Held]string{
-	nodehealth.HeldBySetting:   "the setting avoid-unhealthy-nodes is off",
-	nodehealth.HeldByOlderPeer: "a peer runs a version before " + protocol.Detours.Needs.String(),
-	nodehealth.HeldByNoRelay:   "no third peer reaches both nodes",
+	nodehealth.HeldBySetting: "the setting avoid-unhealthy-nodes is off",
+	nodehealth.HeldByNoRelay: "no third peer reaches both nodes",
 }
 
 // reportedLinks is the problem of the failed links that a node reports, or nil.

@@ -13,7 +13,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/rules/nodehealth"
-	"shoal/internal/rules/protocol"
 	"shoal/placement"
 )
 
@@ -125,10 +124,6 @@ func (in Input) route(names []string, links map[string][]nodehealth.Link) {
 func (in Input) relays() ([]string, nodehealth.Held) {
 	if !in.Act {
 		return nil, nodehealth.HeldBySetting
-	}
-	// An older end would drop the relayed packets, and an older feeder would keep the annotation from its guests.
-	if slices.ContainsFunc(in.View.Slots(), func(n *placement.Node) bool { return protocol.OfNode(n.Object) < protocol.Detours.Needs }) {
-		return nil, nodehealth.HeldByOlderPeer
 	}
 	var healthy, others []string
 	for _, name := range slices.Sorted(slices.Values(in.Relays())) {

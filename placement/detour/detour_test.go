@@ -11,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	health "shoal/internal/rules/nodehealth"
-	"shoal/internal/rules/protocol"
 	"shoal/placement/internal/world"
 )
 
@@ -25,22 +24,18 @@ func down(others ...string) health.Report {
 	return report
 }
 
-func node(name string, level protocol.Level) *corev1.Node {
-	return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Status: corev1.NodeStatus{DeclaredFeatures: []string{level.NodeFeature()}}}
-}
-
 // TestPlan takes the nodes a to d through a series of records. A node reports nothing wrong unless a step says otherwise.
 func TestPlan(t *testing.T) {
 	w := world.New()
 	for name := range strings.FieldsSeq("a b c d") {
-		w.Put(node(name, protocol.Current))
+		w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}})
 	}
 	dead := health.Report{Symptoms: map[health.Cause]health.Level{health.TunnelDown: health.Serious}}
 	for _, step := range []struct {
 		what           string
 		reports        reports
 		silent, relays string
-		off, older     bool
+		off            bool
 		want           string
 	}{
 		{what: "healthy"},
@@ -54,7 +49,6 @@ func TestPlan(t *testing.T) {
 		{what: "two nodes are left", reports: reports{"a": down("b")}, relays: "a b", want: "a-b:NoRelay"},
 		{what: "the setting is off", reports: reports{"a": down("b")}, off: true, want: "a-b:SettingOff"},
 		{what: "a black hole", reports: reports{"a": {Links: map[string]health.LinkFault{"b": health.LinkDropsLarge}}}, want: "a-b:"},
-		{what: "a peer of 0.6", reports: reports{"a": down("b")}, older: true, want: "a-b:OlderPeer"},
 		{what: "repaired"},
 	} {
 		in := Input{View: w.View, Reports: reports{}, Act: !step.off, Now: w.Now}
@@ -63,9 +57,6 @@ func TestPlan(t *testing.T) {
 			if !strings.Contains(step.silent, name) {
 				in.Reports[name] = step.reports[name]
 			}
-		}
-		if step.older {
-			w.Put(node("old", protocol.V06))
 		}
 		for _, change := range Plan(in) {
 			w.View.Upsert(change.Object)

@@ -90,9 +90,8 @@ func settleClaims(t *testing.T, s pool.State) string {
 // has a message is a prefix. "ingress" stands for the ingress-address 10.9.0.1.
 func TestRequestsAndSharing(t *testing.T) {
 	for name, c := range map[string]struct {
-		steps     []string
-		of06      string // the owner of 10.9.0.1 in a record of 0.6
-		noSharing string
+		steps []string
+		of06  string // the owner of 10.9.0.1 in a record of 0.6
 	}{
 		"the annotations": {steps: []string{
 			"a/m 80 metallb.universe.tf/loadBalancerIPs=10.9.0.5; a/k 80 vip=10.9.0.4; a/c 80 lbipam.cilium.io/ips=10.9.0.3; " +
@@ -165,9 +164,6 @@ func TestRequestsAndSharing(t *testing.T) {
 			"a/ssh 22 ip=10.9.0.1 key=k; ingress; a/z 23 key=k => ingress-address=10.9.0.1 ssh=10.9.0.1 z=10.9.0.2",
 			"a/ssh 80 ip=10.9.0.1 key=k; ingress => ingress-address=10.9.0.1 | ssh: 10.9.0.1 is taken by the setting ingress-address: both use port tcp/80",
 		}},
-		"older peers": {noSharing: "a peer is older", steps: []string{
-			"a/one 80 ip=10.9.0.2 key=k; a/two 81 ip=10.9.0.2 key=k; a/z 82 key=k => one=10.9.0.2 z=10.9.0.1 | two: 10.9.0.2 is taken by Service a/one: a peer is older",
-		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			ranges, err := pool.Parse("10.9.0.1-10.9.0.5,2001:db8::/126")
@@ -175,7 +171,7 @@ func TestRequestsAndSharing(t *testing.T) {
 				t.Fatal(err)
 			}
 			first := ranges[0].First
-			s := pool.State{Pool: ranges, Taken: map[netip.Addr]pool.Allocation{}, NoSharing: c.noSharing}
+			s := pool.State{Pool: ranges, Taken: map[netip.Addr]pool.Allocation{}}
 			if c.of06 != "" {
 				s.Taken[first] = pool.Allocation{Owner: pool.Owner{Kind: ServiceKind, Namespace: "a", Name: c.of06}}
 			}

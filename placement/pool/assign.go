@@ -62,9 +62,7 @@ type State struct {
 	Hosts map[netip.Addr]string
 	Taken map[netip.Addr]Allocation
 	Claim []Claim
-	// NoSharing is the reason why no further owner may join an address, or "".
-	NoSharing string
-	Now       time.Time
+	Now   time.Time
 }
 
 // holdBack is how long a new claim without a wish waits, so that it does not take the address that a later object of the same manifest requests.
@@ -102,7 +100,7 @@ func Assign(s State) Plan {
 
 // of returns the part of the state for one IP family.
 func (s State) of(family corev1.IPFamily) State {
-	one := State{Hosts: s.Hosts, Taken: map[netip.Addr]Allocation{}, NoSharing: s.NoSharing, Now: s.Now}
+	one := State{Hosts: s.Hosts, Taken: map[netip.Addr]Allocation{}, Now: s.Now}
 	for _, r := range s.Pool {
 		if FamilyOf(r.First) == family {
 			one.Pool = append(one.Pool, r)
@@ -262,9 +260,6 @@ func (a *assigner) grant(claim Claim) (refusal string) {
 	if reason := a.conflict(claim, owners); reason != "" {
 		return fmt.Sprintf("%s is taken by %s", address, reason)
 	}
-	if len(owners) > 0 && a.NoSharing != "" {
-		return fmt.Sprintf("%s is taken by %s: %s", address, owners[0], a.NoSharing)
-	}
 	a.add(claim, address)
 	return ""
 }
@@ -275,7 +270,7 @@ func (a *assigner) choose(claim Claim) {
 		a.plan.HeldBack = true
 		return
 	}
-	if claim.Sharing != nil && a.NoSharing == "" {
+	if claim.Sharing != nil {
 		for _, address := range slices.SortedFunc(maps.Keys(a.allocations), netip.Addr.Compare) {
 			if owners := a.allocations[address].Owners(); len(owners) > 0 && a.conflict(claim, owners) == "" {
 				a.add(claim, address)

@@ -11,8 +11,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/retry"
 
-	"shoal/internal/rules/guest"
-	"shoal/internal/rules/protocol"
 	"shoal/internal/sleep"
 	"shoal/peer/pki"
 	"shoal/peer/pki/issued"
@@ -46,21 +44,6 @@ func Revoke(ctx context.Context, client kubernetes.Interface, user string) (time
 	}
 	_ = sleep.For(ctx, time.Until(since)) // the revocation is written
 	return since, nil
-}
-
-// TokenVerifiers returns the levels of the peers that accept OIDC tokens: the full peers, unless the cluster has no issuer.
-func TokenVerifiers(ctx context.Context, client kubernetes.Interface) (protocol.Peers, error) {
-	ctx, cancel := context.WithTimeout(ctx, planTimeout)
-	defer cancel()
-	// With an unreadable configuration, peers keep the last valid one.
-	if issuers, err := readIssuers(ctx, client); err == nil && len(issuers) == 0 {
-		return nil, nil
-	}
-	nodes, err := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{LabelSelector: "!" + guest.Label})
-	if err != nil {
-		return nil, fmt.Errorf("read the versions of the peers: %w", err)
-	}
-	return protocol.OfNodes(nodes.Items), nil
 }
 
 // updateRecord changes the only key of a ConfigMap in kube-system, which need not exist.

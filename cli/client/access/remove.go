@@ -20,7 +20,6 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
-	"shoal/internal/rules/protocol"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -44,8 +43,6 @@ type removal struct {
 	remains    []string
 	// unknown is the warning for a name that the cluster has never seen.
 	unknown string
-	// older names the peers that would still accept the user's OIDC tokens.
-	older error
 }
 
 // Run revokes first, because that alone locks the user out if the command is interrupted.
@@ -89,19 +86,13 @@ func (c *removeCommand) apply(ctx context.Context, s *session, r removal, out io
 	if err != nil {
 		return errors.Join(err, c.unbindDuring(ctx, s, err, out))
 	}
-	var incomplete error
-	refused := "certificates, sessions and OIDC tokens"
-	if r.older != nil {
-		refused = "certificates and sessions"
-		incomplete = fmt.Errorf("the revocation is stored, but incomplete: %w", r.older)
-	}
-	fmt.Fprintf(out, "The %s of %s from before %s are refused.\n", refused, c.Name, since.UTC().Format(time.RFC3339))
+	fmt.Fprintf(out, "The certificates, sessions and OIDC tokens of %s from before %s are refused.\n", c.Name, since.UTC().Format(time.RFC3339))
 	d, err := ReadDirectory(ctx, s.client) // the user may have created bindings since the plan
 	if err != nil {
 		remain := fmt.Errorf("%w; the role bindings of %s remain where they cannot be read: run the command again", err, c.Name)
-		return errors.Join(remain, c.unbindDuring(ctx, s, err, out), incomplete)
+		return errors.Join(remain, c.unbindDuring(ctx, s, err, out))
 	}
-	failures := []error{incomplete, c.unbindAll(ctx, s, d, out)}
+	failures := []error{c.unbindAll(ctx, s, d, out)}
 	r.printRest(out)
 	fmt.Fprintln(out, BackupAdvice)
 	if r.unknown != "" {
@@ -166,9 +157,6 @@ func (r removal) printRest(out io.Writer) {
 		fmt.Fprintf(out, "Warning: %s is in progress. If it fails, it is not rolled back: run `peer undo` then.\n", revision)
 	}
 	fmt.Fprintln(out, "What remains:")
-	if r.older != nil {
-		fmt.Fprintf(out, "- %s.\n", stdio.Plain(r.older.Error()))
-	}
 	for _, line := range r.remains {
 		fmt.Fprintln(out, "- "+stdio.Plain(line))
 	}
@@ -229,11 +217,7 @@ func (s *session) planRemoval(ctx context.Context, user string) removal {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	const unread = "Possibly more, because of an error: "
-	verifiers, err := TokenVerifiers(ctx, s.client)
-	r := removal{older: verifiers.Require(protocol.TokenRevocation)}
-	if err != nil {
-		r.remains = append(r.remains, unread+err.Error())
-	}
+	var r removal
 	d, err := ReadDirectory(ctx, s.client)
 	if err != nil {
 		r.remains = append(r.remains, unread+err.Error())

@@ -73,50 +73,28 @@ func TestRemoveUnbindsWhileRevocationsCannotBeWritten(t *testing.T) {
 	}
 }
 
-func TestRemoveNamesOlderPeers(t *testing.T) {
-	const (
-		current = `{"metadata": {"name": "new", "annotations": {"shoal.io/peer": "1"}}, "status": {"declaredFeatures": ["ShoalDockerNames"]}}`
-		older   = `{"metadata": {"name": "old", "annotations": {"shoal.io/peer": "2"}}, "status": {"declaredFeatures": ["ShoalProcessSettings"]}}`
-		oidc    = "jwt: [{issuer: {url: 'https://id.example.com'}}]"
-	)
-	for name, c := range map[string]struct {
-		nodes, authentication string
-		incomplete            bool
-	}{
-		"an older peer":            {current + "," + older, oidc, true},
-		"an older peer, no issuer": {current + "," + older, "", false},
-		"no older peer":            {current, oidc, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			var unbound atomic.Bool
-			const binding = `{"metadata": {"name": "anna"}, "subjects": [{"kind": "User", "name": "anna"}]}`
-			api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				w.Header().Set("Content-Type", "application/json")
-				switch path.Base(r.URL.Path) {
-				case "selfsubjectaccessreviews", "selfsubjectreviews":
-					fmt.Fprint(w, `{"status": {"allowed": true, "userInfo": {"username": "owner"}}}`)
-				case "nodes":
-					fmt.Fprintf(w, `{"items": [%s]}`, c.nodes)
-				case "authentication":
-					fmt.Fprintf(w, `{"data": {"config.yaml": %q}}`, c.authentication)
-				case "clusterrolebindings":
-					fmt.Fprintf(w, `{"items": [%s]}`, binding)
-				case "anna":
-					unbound.Store(r.Method == http.MethodDelete)
-					fmt.Fprint(w, binding)
-				default:
-					fmt.Fprintf(w, `{"metadata": {"name": %q}}`, path.Base(r.URL.Path))
-				}
-			}))
-			defer api.Close()
-			var out bytes.Buffer
-			err := removeAnna(t, api.URL, &out)
-			named := strings.Contains(fmt.Sprint(err), "a version before 0.6 runs on old, so")
-			claimed := strings.Contains(out.String(), "OIDC tokens of anna from before")
-			if (err != nil) != c.incomplete || named != c.incomplete || claimed == c.incomplete || !unbound.Load() {
-				t.Errorf("unbound: %v; the error is %v, after:\n%s", unbound.Load(), err, &out)
-			}
-		})
+func TestRemoveRevokesAndUnbinds(t *testing.T) {
+	var unbound atomic.Bool
+	const binding = `{"metadata": {"name": "anna"}, "subjects": [{"kind": "User", "name": "anna"}]}`
+	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		switch path.Base(r.URL.Path) {
+		case "selfsubjectaccessreviews", "selfsubjectreviews":
+			fmt.Fprint(w, `{"status": {"allowed": true, "userInfo": {"username": "owner"}}}`)
+		case "clusterrolebindings":
+			fmt.Fprintf(w, `{"items": [%s]}`, binding)
+		case "anna":
+			unbound.Store(r.Method == http.MethodDelete)
+			fmt.Fprint(w, binding)
+		default:
+			fmt.Fprintf(w, `{"metadata": {"name": %q}}`, path.Base(r.URL.Path))
+		}
+	}))
+	defer api.Close()
+	var out bytes.Buffer
+	err := removeAnna(t, api.URL, &out)
+	if err != nil || !strings.Contains(out.String(), "OIDC tokens of anna from before") || !unbound.Load() {
+		t.Errorf("unbound: %v; the error is %v, after:\n%s", unbound.Load(), err, &out)
 	}
 }
 

@@ -40,9 +40,8 @@ type Held string
 
 // The reasons.
 const (
-	HeldBySetting   Held = "SettingOff"
-	HeldByOlderPeer Held = "OlderPeer"
-	HeldByNoRelay   Held = "NoRelay"
+	HeldBySetting Held = "SettingOff"
+	HeldByNoRelay Held = "NoRelay"
 )
 
 // LinksOf returns the failed links that a node has reported. An invalid annotation has none.

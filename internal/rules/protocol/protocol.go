@@ -1,8 +1,7 @@
 // Package protocol answers whether every peer is new enough for a feature.
 //
-// A peer announces its [Level] in gossip and in its Node's status. Releases up to 0.6 announce none, and are recognized by the tags and node
-// features that they have. Each [Feature] and each setting declares the level that it needs, and the table in docs/upgrades.md is generated
-// from those declarations.
+// A peer announces its [Level] in gossip and in its Node's status. Each [Feature] and each setting that the last release lacks declares the
+// level that it needs. The table in docs/upgrades-reference.md is generated from those declarations.
 package protocol
 
 import (
@@ -16,18 +15,13 @@ import (
 	"shoal/internal/rules/annotations"
 )
 
-// Level says what a peer understands. It rises by one with each release, and includes all lower levels.
+// Level says what a peer understands. It rises by one with each release, and includes all lower levels. A peer that announces no level has
+// level 0.
 type Level uint16
 
-// The levels of the releases.
+// The levels of the supported releases.
 const (
-	V01 Level = iota + 1
-	V02
-	V03
-	V04
-	V05
-	V06
-	V07
+	V07 Level = iota + 7
 	V08
 
 	// Current is the level of this binary.
@@ -37,21 +31,21 @@ const (
 )
 
 // String returns the release that introduced the level.
-func (l Level) String() string { return "0." + strconv.Itoa(int(l)) }
+func (l Level) String() string {
+	if l == 0 {
+		return "0.6 or earlier"
+	}
+	return "0." + strconv.Itoa(int(l))
+}
 
 const nodeFeaturePrefix = "ShoalProtocol"
 
 // NodeFeature returns the entry of a Node's status.declaredFeatures that announces the level.
 func (l Level) NodeFeature() string { return nodeFeaturePrefix + strconv.Itoa(int(l)) }
 
-// releasedFeatures identify the releases that announce no level.
-var releasedFeatures = map[string]Level{annotations.NodeFeature: V04, annotations.ProcessFeature: V05, annotations.NamesFeature: V06}
-
-// OfNode returns the level that a Node's status proves. Releases before 0.4 look alike, and get V01.
-func OfNode(node *corev1.Node) Level {
-	level := V01
+// OfNode returns the level that a Node's status announces, or 0.
+func OfNode(node *corev1.Node) (level Level) {
 	for _, feature := range node.Status.DeclaredFeatures {
-		level = max(level, releasedFeatures[feature])
 		digits, announced := strings.CutPrefix(feature, nodeFeaturePrefix)
 		number, err := strconv.ParseUint(digits, 10, 16)
 		if announced && err == nil {

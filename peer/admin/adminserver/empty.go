@@ -1,16 +1,13 @@
 package adminserver
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"shoal/consensus"
-	"shoal/internal/rules/protocol"
 	"shoal/internal/sleep"
-	"shoal/mesh/membership"
 	"shoal/peer/state/records"
 	"shoal/peer/wire/adminapi"
 )
@@ -28,15 +25,10 @@ func (r Recovery) PlanEmpty(ctx context.Context, shard uint64) (*adminapi.EmptyP
 	for _, pv := range emptying.Volumes {
 		plan.Volumes = append(plan.Volumes, adminapi.RetainedVolume{Name: pv.Name, Claim: pv.Spec.ClaimRef.Namespace + "/" + pv.Spec.ClaimRef.Name})
 	}
-	if err := cmp.Or(r.Host.CheckEmpty(ctx, shard, removed), r.checkLevels()); err != nil {
+	if err := r.Host.CheckEmpty(ctx, shard, removed); err != nil {
 		plan.Refusal = err.Error()
 	}
 	return plan, nil
-}
-
-// checkLevels fails while a peer is too old: as the meta leader, it would reassign the shard too early, and refill nothing.
-func (r Recovery) checkLevels() error {
-	return membership.Levels(r.Members.Members()).Require(protocol.EmptyRecovery)
 }
 
 // readEmptying returns the changes to the meta shard, and a predicate for the peers that were removed from the cluster.
@@ -58,7 +50,7 @@ func (r Recovery) readEmptying(ctx context.Context, shard uint64) (records.Empty
 // RecoverEmpty gives up a shard without replicas. Once that is recorded, the cluster finishes the work even if the caller or this peer exits.
 func (r Recovery) RecoverEmpty(ctx context.Context, shard uint64, progress func(string)) error {
 	emptying, removed, err := r.readEmptying(ctx, shard)
-	if err = cmp.Or(err, r.checkLevels()); err == nil {
+	if err == nil {
 		err = r.Host.RecoverEmpty(ctx, shard, removed, emptying.Transaction)
 	}
 	if errors.Is(err, consensus.ErrUnknownOutcome) {

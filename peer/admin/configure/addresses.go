@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"shoal/consensus"
-	"shoal/internal/rules/protocol"
-	"shoal/mesh/membership"
 	"shoal/peer/state/records"
 	"shoal/peer/wire/setting"
 	"shoal/placement/pool"
@@ -68,9 +66,6 @@ func (s Service) setIngressAddress(ctx context.Context, value string, progress f
 	book := s.Records.AddressBook()
 	if value == setting.Off {
 		return book.SetIngress(ctx, nil)
-	}
-	if err := membership.Levels(s.Members.Members()).Require(protocol.IngressAddress); err != nil {
-		return err
 	}
 	current, err := book.Read(ctx, consensus.Linearizable)
 	if err != nil {

@@ -10,8 +10,6 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/rules/protocol"
-	"shoal/mesh/membership"
 	"shoal/peer/network/dnsnames"
 	"shoal/peer/wire/dnsstate"
 	"shoal/peer/wire/setting"
@@ -69,9 +67,6 @@ func (s Service) dnsZones(ctx context.Context) (dnsnames.Zones, error) {
 func (s Service) claimDNSNames(ctx context.Context, names []string, progress func(string)) error {
 	zones, err := s.dnsZones(ctx)
 	if err != nil {
-		return err
-	}
-	if err := membership.Levels(s.Members.Members()).Require(protocol.DNSNames); err != nil {
 		return err
 	}
 	status, err := setting.DNSStatus.Get(ctx, s.Records)

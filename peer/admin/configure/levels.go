@@ -18,6 +18,9 @@ const nodesTimeout = 5 * time.Second
 
 // warnOfOlderPeers names the peers that ignore a setting. That is no error: the setting is stored, and each applies it after its upgrade.
 func (s Service) warnOfOlderPeers(ctx context.Context, entry *setting.Setting, progress func(string)) {
+	if entry.Needs == 0 {
+		return
+	}
 	peers := levels(s.Members.Members(), s.nodes(ctx))
 	if err := peers.Require(protocol.Setting(entry.Name, entry.Needs)); err != nil {
 		progress("warning: " + err.Error())
@@ -39,17 +42,13 @@ func (s Service) nodes(ctx context.Context) []corev1.Node {
 	return list.Items
 }
 
-// levels completes gossip with the Nodes, which have the guests, and tell the releases 0.3 to 0.5 apart.
+// levels completes gossip with the Nodes, which have the guests.
 func levels(members []membership.Member, nodes []corev1.Node) protocol.Peers {
 	peers := membership.Levels(members)
 	for i := range nodes {
 		node := &nodes[i]
-		level := max(protocol.OfNode(node), protocol.V03)
-		switch gossiped, isMember := peers[node.Name]; {
-		case gossiped == protocol.V03:
-			peers[node.Name] = min(level, protocol.V05) // after a rollback, the Node may still have a later level
-		case !isMember && guest.Is(node):
-			peers[node.Name] = level
+		if _, isMember := peers[node.Name]; !isMember && guest.Is(node) {
+			peers[node.Name] = protocol.OfNode(node)
 		}
 	}
 	return peers

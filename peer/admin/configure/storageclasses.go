@@ -15,7 +15,6 @@ import (
 
 	"shoal/internal/rules/localvolume"
 	"shoal/internal/rules/longhorn"
-	"shoal/internal/rules/protocol"
 	"shoal/peer/wire/setting"
 	"shoal/placement/replvol"
 )
@@ -68,11 +67,6 @@ func (s Service) setStorageClasses(ctx context.Context, value string, progress f
 	}
 	for _, note := range StorageClassNotes(plan.kept) {
 		progress("warning: " + note)
-	}
-	if plan.longhorn {
-		if err := levels(s.Members.Members(), s.nodes(ctx)).Require(protocol.LonghornClasses); err != nil {
-			progress("warning: " + err.Error())
-		}
 	}
 	return nil
 }

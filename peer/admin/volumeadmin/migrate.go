@@ -2,11 +2,8 @@ package volumeadmin
 
 import (
 	"context"
-	"fmt"
 	"io"
 
-	"shoal/internal/rules/protocol"
-	"shoal/mesh/membership"
 	"shoal/peer/volume/migrate"
 	"shoal/peer/wire/adminapi"
 	"shoal/runtime/filetree"
@@ -29,17 +26,7 @@ func (s Service) Migrate(ctx context.Context, request adminapi.VolumeMigration, 
 	if err != nil {
 		return err
 	}
-	// Older peers are no reason to refuse: the migration works unless one of them leads the claims' shard.
-	older := membership.Levels(s.Members.Members()).Require(protocol.HeldClaims)
-	if request.Restart == nil || request.Abort || older == nil {
-		return m.Run(ctx, request)
-	}
-	progress("Warning: " + older.Error() + " first.")
-	err = m.Run(ctx, request)
-	if err != nil && !request.DryRun {
-		return fmt.Errorf("%w\n%w", err, older)
-	}
-	return err
+	return m.Run(ctx, request)
 }
 
 // ResumeMigrations is [migrate.Migrator.Resume].

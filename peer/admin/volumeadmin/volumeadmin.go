@@ -9,7 +9,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"shoal/mesh/membership"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
 	"shoal/peer/volume/migrate"
@@ -23,10 +22,7 @@ import (
 // Service administers the cluster's replicated and local volumes.
 type Service struct {
 	Self    *pki.Peer
-	Members interface {
-		IsAlive(peerID string) bool
-		Members() []membership.Member
-	}
+	Members interface{ IsAlive(peerID string) bool }
 	Backups interface {
 		// LastItems returns what the last backup has of each volume, by the volume's name.
 		LastItems(ctx context.Context) map[string]backupplan.Item

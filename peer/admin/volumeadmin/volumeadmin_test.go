@@ -18,7 +18,6 @@ import (
 
 	"shoal/consensus/consensustest"
 	"shoal/internal/testkit/polling"
-	"shoal/mesh/membership"
 	"shoal/peer/backup/volumefile"
 	"shoal/peer/node"
 	"shoal/peer/pki"
@@ -36,7 +35,6 @@ type fixture struct {
 	service Service
 	host    *Host
 	client  *fake.Clientset
-	members []membership.Member
 	output  string
 }
 
@@ -55,8 +53,6 @@ func newFixture(t *testing.T) *fixture {
 }
 
 func (*fixture) IsAlive(string) bool { return false }
-
-func (f *fixture) Members() []membership.Member { return f.members }
 
 func (*fixture) LastItems(context.Context) map[string]backupplan.Item {
 	return map[string]backupplan.Item{
@@ -238,21 +234,6 @@ func TestLocalVolumesHaveTheStateOfTheirNodes(t *testing.T) {
 		states[volume.Claim] = volume.State + volume.BackupFailed
 	}
 	f.want(states, "map[shop/down:Unavailable(no response) shop/gone:Lost shop/up:Healthy]")
-}
-
-func TestMigrationNamesOlderPeers(t *testing.T) {
-	f := newFixture(t)
-	f.members = []membership.Member{{Name: "a", Tags: membership.Tags{Previews: true}}, {Name: "b", Tags: membership.Tags{Releases: true}}}
-	request := adminapi.VolumeMigration{ClaimTarget: adminapi.ClaimTarget{Claim: "shop/missing", Node: "a"}, DryRun: true}
-	f.want(f.service.Migrate(t.Context(), request, f.say), "nothing was changed")
-	if f.output != "" {
-		t.Errorf("a migration that stops no pod needs no newer peers: %s", f.output)
-	}
-	request.Restart = &adminapi.PodRestart{Timeout: time.Minute}
-	f.want(f.service.Migrate(t.Context(), request, f.say), "nothing was changed")
-	f.want(f.output, "a version before 0.6 runs on b, so")
-	request.DryRun = false
-	f.want(f.service.Migrate(t.Context(), request, f.say), "a version before 0.6 runs on b, so")
 }
 
 func TestLastBackupIsOneThatRestores(t *testing.T) {

@@ -8,8 +8,6 @@ import (
 
 // Cluster provides the cluster state that authentication depends on, and is notified of revocations.
 type Cluster interface {
-	// HidesTokens reports whether every peer can verify a join token of which only a hash is stored.
-	HidesTokens() bool
 	// Condemned reports whether leaked keys are being replaced. No join tokens can be created meanwhile.
 	Condemned() bool
 	// CheckGuestSupport returns an error while some full peer runs a version without guests.

@@ -103,7 +103,7 @@ func releaseRecord(a admission.Attributes) bool {
 
 // Admit implements admission.MutationInterface. It stores only a hash of a join token, so that reading the Secret does not suffice to join.
 func (g *Guard) Admit(_ context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
-	if token, _ := tokenOrRecord(a); token && g.cluster.HidesTokens() {
+	if token, _ := tokenOrRecord(a); token {
 		if secret, is := a.GetObject().(*core.Secret); is {
 			kube.Conceal(secret.Data)
 		}

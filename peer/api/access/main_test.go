@@ -28,26 +28,25 @@ var (
 
 func TestMain(m *testing.M) {
 	apitest.Main(m, func(c *api.Config) {
-		c.Access = hidingTokens{}
+		c.Access = fakeCluster{}
 		c.Nodes = newStreamingNodes()
 	}, func(c *apitest.Cluster, a kubernetes.Interface) { shared, admin = c, a })
 }
 
-// hidingTokens is a cluster in which all peers support hashed join tokens.
-type hidingTokens struct{}
+// fakeCluster implements access.Cluster with the variables above.
+type fakeCluster struct{}
 
-func (hidingTokens) HidesTokens() bool { return true }
-func (hidingTokens) Condemned() bool   { return condemned.Load() }
-func (hidingTokens) Revoked()          {}
+func (fakeCluster) Condemned() bool { return condemned.Load() }
+func (fakeCluster) Revoked()        {}
 
-func (hidingTokens) CheckGuestSupport(context.Context) error {
+func (fakeCluster) CheckGuestSupport(context.Context) error {
 	if olderPeer.Load() {
 		return errors.New("older: alpha")
 	}
 	return nil
 }
 
-func (hidingTokens) RefusePeer(peer pki.PeerCertificate) error {
+func (fakeCluster) RefusePeer(peer pki.PeerCertificate) error {
 	if _, removed := removedPeers.Load(peer.PeerID); removed {
 		return errors.New("it has left")
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -124,9 +123,6 @@ func post[T, R any](s *Service, w http.ResponseWriter, r *http.Request, run func
 	dryRun := r.URL.Query()["dryRun"]
 	if len(dryRun) > 1 || len(dryRun) == 1 && dryRun[0] != metav1.DryRunAll {
 		return nil, apierrors.NewBadRequest("the only value of dryRun is All")
-	}
-	if older := s.OlderPeers(); len(older) > 0 {
-		return nil, refuse("releases need Shoal 0.3 or later on all peers; upgrade or remove %s", strings.Join(older, ", "))
 	}
 	var body T
 	decoder := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))

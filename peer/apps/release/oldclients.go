@@ -31,7 +31,7 @@ const (
 // mayPredate06 reports whether a request may come from a client of 0.5 or earlier. One of 0.6 looks the same unless it sends a Git commit.
 func mayPredate06(query url.Values) bool {
 	level, _ := strconv.ParseUint(query.Get(releaseapi.LevelParameter), 10, 16) // 0 if it is absent
-	return protocol.Level(level) < protocol.V06 && !query.Has(releaseapi.CommitParameter)
+	return protocol.Level(level) < protocol.Oldest && !query.Has(releaseapi.CommitParameter)
 }
 
 // awaitJobs repeats the attempt of an old client while a Job blocks it.

@@ -61,9 +61,6 @@ func (s *session) previewParent(ctx context.Context, name string, ttl time.Durat
 	if err := errors.Join(preview.CheckName(name), preview.CheckTTL(ttl)); err != nil {
 		return nil, refuse("%v", err)
 	}
-	if older := s.WithoutPreviews(); len(older) > 0 {
-		return nil, refuse("previews need Shoal 0.6 or later on all peers; upgrade or remove %s", strings.Join(older, ", "))
-	}
 	parent, err := s.liveNamespace(ctx)
 	switch {
 	case err != nil:

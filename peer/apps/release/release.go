@@ -57,11 +57,8 @@ type History interface {
 type Config struct {
 	API     API
 	History History
-	// Records has the previews and the settings. WithoutPreviews names the members whose version knows no previews.
-	Records         *records.Records
-	WithoutPreviews func() []string
-	// OlderPeers names the members whose version knows no releases.
-	OlderPeers func() []string
+	// Records has the previews and the settings.
+	Records *records.Records
 	// BackupsOff reports that the cluster makes no backups. It may be nil.
 	BackupsOff func(context.Context) bool
 	// Volume returns the record of a replicated volume, or nil. It may be nil.

@@ -11,21 +11,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"shoal/internal/rules/protocol"
 	"shoal/mesh/membership"
 	"shoal/peer/pki/kube"
 )
 
-// HashesSuffice reports whether all peers can check a join token that is stored only as a hash. Versions up to b140048 cannot. While such a
-// peer is a member, even if it is down, tokens are stored with their secret, so that every peer can admit hosts.
-func HashesSuffice(members []membership.Member) bool {
-	return len(members) > 0 && membership.Levels(members).Require(protocol.HashedTokens) == nil
-}
-
 // tokensEvery is how often HideTokens looks for join tokens that are stored with their secret, unless the membership changes.
 const tokensEvery = 10 * time.Minute
 
-// HideTokens replaces the secrets of join tokens from before an upgrade by hashes, once all peers can check hashes. It returns when ctx is done.
+// HideTokens replaces the secrets of join tokens from before an upgrade by hashes. It returns when ctx is done.
 func HideTokens(ctx context.Context, members *membership.Membership, client kubernetes.Interface, log *slog.Logger) {
 	changes := members.Subscribe(ctx)
 	again := time.NewTimer(0)
@@ -43,10 +36,7 @@ func HideTokens(ctx context.Context, members *membership.Membership, client kube
 			done = false
 		}
 		pause := tokensEvery
-		switch able := HashesSuffice(members.Members()); {
-		case !able:
-			done = false
-		case !done:
+		if !done {
 			err := hideTokens(ctx, client)
 			done = err == nil
 			if !done && ctx.Err() == nil {

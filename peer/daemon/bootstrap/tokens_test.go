@@ -14,33 +14,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 
-	"shoal/mesh/membership"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/pki"
 	"shoal/peer/pki/kube"
 )
-
-// While the cluster has a peer of an earlier release, tokens are stored in a form that every peer can verify.
-func TestFormerPeersReadTokens(t *testing.T) {
-	member := func(status membership.Status, hashes bool) membership.Member {
-		return membership.Member{Status: status, Tags: membership.Tags{Hashes: hashes, PodGroups: hashes}}
-	}
-	for name, c := range map[string]struct {
-		members []membership.Member
-		want    bool
-	}{
-		"nobody is known yet":        {nil, false},
-		"all are of this release":    {[]membership.Member{member(membership.Alive, true), member(membership.Failed, true)}, true},
-		"a former one is there":      {[]membership.Member{member(membership.Alive, true), member(membership.Alive, false)}, false},
-		"a former one is down":       {[]membership.Member{member(membership.Alive, true), member(membership.Failed, false)}, false},
-		"a dead one was removed":     {[]membership.Member{member(membership.Alive, true), {Status: membership.Failed, Removed: true}}, true},
-		"a former one has left them": {[]membership.Member{member(membership.Alive, true), member(membership.Left, false)}, true},
-	} {
-		if got := HashesSuffice(c.members); got != c.want {
-			t.Errorf("%s: %t", name, got)
-		}
-	}
-}
 
 // Tokens that an earlier release wrote still admit hosts after the upgrade, and their secrets are no longer stored.
 func TestTokensFromBeforeLoseTheirSecrets(t *testing.T) {

@@ -10,9 +10,7 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"shoal/consensus"
-	"shoal/internal/rules/protocol"
 	"shoal/mesh/announce"
-	"shoal/mesh/membership"
 	"shoal/peer/leader/meta"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/lastknown"
@@ -46,7 +44,6 @@ func (e *Edge) followAddresses(ctx context.Context) {
 func (e *Edge) GiveAddresses(ctx context.Context, event func(placement.Event)) {
 	giver := &meta.Addresses{
 		Host: e.Host, Records: e.Records, Given: &e.Addresses, Balancers: &e.Balancers, Refused: &e.refused, Event: event, Log: e.Log,
-		Levels: func() protocol.Peers { return membership.Levels(e.Members.Members()) },
 		Current: func(ctx context.Context, namespace string) bool {
 			prefixes := []string{feed.Services}
 			if e.open.Load() != nil {

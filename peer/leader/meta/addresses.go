@@ -13,7 +13,6 @@ import (
 
 	"shoal/consensus"
 	"shoal/internal/rules/guest"
-	"shoal/internal/rules/protocol"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
 	"shoal/placement"
@@ -34,8 +33,6 @@ type Addresses struct {
 	Refused *feed.Latest[map[pool.Owner]string]
 	// Current reports whether Balancers and Others have all claims of a namespace. The addresses of other namespaces are not released.
 	Current func(ctx context.Context, namespace string) bool
-	// Levels returns the protocol levels of the peers.
-	Levels func() protocol.Peers
 	// Event records why a Service has no address, or not the requested one.
 	Event func(placement.Event)
 	Log   *slog.Logger
@@ -116,12 +113,8 @@ func (a *Addresses) turn(ctx context.Context, now time.Time) time.Duration {
 	}
 	state := a.state(services, others, given)
 	state.Now = now
-	if err := a.Levels().Require(protocol.SharedAddresses); err != nil {
-		state.NoSharing = err.Error()
-	}
 	plan := pool.Assign(state)
-	// No feed reports that the last peer has been upgraded.
-	again := plan.HeldBack || state.NoSharing != "" && len(plan.Refused)+len(plan.Kept) > 0
+	again := plan.HeldBack
 	for address, allocation := range plan.Give {
 		if err := a.Records.AddressBook().Allocate(ctx, address, state.Taken[address], allocation); err != nil {
 			a.Log.Info("could not allocate an address, trying again", "address", address, "to", allocation.Owners(), "error", err)

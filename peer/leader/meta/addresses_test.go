@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,7 +16,6 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
-	"shoal/internal/rules/protocol"
 	"shoal/internal/testkit/polling"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
@@ -32,7 +30,7 @@ func requesting(name, address string, port int32) *corev1.Service {
 	}
 }
 
-// TestAddressesThroughAnUpgrade begins with a record of 0.6, and beside a peer of 0.6.
+// TestAddressesThroughAnUpgrade begins with a stored record of 0.6.
 func TestAddressesThroughAnUpgrade(t *testing.T) {
 	host := consensustest.NewHost(t, 1)
 	all := records.New(host, time.Now)
@@ -44,19 +42,12 @@ func TestAddressesThroughAnUpgrade(t *testing.T) {
 	if err := book.SetPool(t.Context(), pool.Pool{pool.RangeOf(netip.MustParsePrefix("10.9.0.0/29"))}); err != nil {
 		t.Fatal(err)
 	}
-	var upgraded atomic.Bool
 	var events sync.Map
 	a := &Addresses{
 		Host: host, Records: all, Given: new(feed.Latest[records.Addresses]), Balancers: new(feed.Latest[[]*corev1.Service]),
 		Refused: new(feed.Latest[map[pool.Owner]string]), Log: slog.New(slog.DiscardHandler),
 		Current: func(context.Context, string) bool { return true },
 		Event:   func(e placement.Event) { events.Store(e.Regarding.GetName(), e.Reason+": "+e.Message) },
-		Levels: func() protocol.Peers {
-			if upgraded.Load() {
-				return nil
-			}
-			return protocol.Peers{"peer-2": protocol.V06}
-		},
 	}
 	old, one, two := requesting("old", "10.9.0.5", 80), requesting("one", "10.9.0.2", 53), requesting("two", "10.9.0.2", 54)
 	a.Balancers.Set([]*corev1.Service{old, one, two})
@@ -83,8 +74,6 @@ func TestAddressesThroughAnUpgrade(t *testing.T) {
 		})
 	}
 	await("10.9.0.1", "[Service old/old]p1", "old", "RequestedAddressNotAssigned: The Service requests 10.9.0.5, but keeps 10.9.0.1")
-	await("10.9.0.2", "[Service one/one]", "two", "a version before 0.7 runs on peer-2")
-	upgraded.Store(true)
 	await("10.9.0.2", "[Service one/one Service two/two]", "", "")
 	if err := book.Hold(t.Context(), netip.MustParseAddr("10.9.0.2"), "p2"); err != nil {
 		t.Fatal(err)

@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"shoal/internal/rules/guest"
-	"shoal/internal/rules/protocol"
-	"shoal/mesh/membership"
 	"shoal/peer/state/storelimit"
 	"shoal/placement"
 )
@@ -43,8 +41,7 @@ func (l *Leader) adjustStoreLimit(ctx context.Context) error {
 			continue
 		}
 		ticker.Reset(adjustEvery)
-		mixed := membership.Levels(l.Members.Members()).Require(protocol.StoreLimit) != nil
-		if err := storelimit.Adjust(ctx, l.Host, l.Records, smallest, mixed); err != nil && ctx.Err() == nil {
+		if err := storelimit.Adjust(ctx, l.Host, l.Records, smallest); err != nil && ctx.Err() == nil {
 			l.Log.Warn("could not adjust the automatic store limit", "error", err)
 		}
 	}

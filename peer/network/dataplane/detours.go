@@ -4,19 +4,13 @@ import (
 	"maps"
 	"slices"
 
-	"shoal/internal/rules/protocol"
-	"shoal/mesh/membership"
 	"shoal/mesh/tunnel"
 )
 
 // currentTopology computes how the tunnel routes around NATs and failed links.
 func (d *DataPlane) currentTopology() topology {
-	members := d.Members.Members()
-	w := topologyOf(d.PeerID, members)
+	w := topologyOf(d.PeerID, d.Members.Members())
 	w.detours = detoursOf(d.Node, d.nodes, w.open)
-	if len(w.detours) > 0 && len(membership.Levels(members).Below(protocol.Detours.Needs)) > 0 {
-		w.detours = nil // after a rollback, an older meta leader would never end the detour
-	}
 	return w
 }
 

@@ -64,8 +64,8 @@ func ForGuests(data map[string][]byte) bool {
 }
 
 // Conceal replaces the secret in the data of a join token's Secret by its hash, so that reading the Secret is not enough to join. It
-// reports whether it changed the data. Peers of 2b76a7d and b140048 cannot check a hash, so they must have left the cluster. Tokens with
-// extra groups are left alone: they authenticate to the API, which needs the secret, and they admit no host.
+// reports whether it changed the data. Tokens with extra groups are left alone: they authenticate to the API, which needs the secret, and
+// they admit no host.
 func Conceal(data map[string][]byte) bool {
 	secret := data[bootstrapapi.BootstrapTokenSecretKey]
 	if len(secret) == 0 || forAPI(data) {

@@ -123,8 +123,8 @@ func rewrites(ctx context.Context, r *Records) []rewrite {
 			storekey.PublicDNSStatus, `{"hosts":{"192.0.2.1":{"failed":true,"new":1}},"new":1}`, "failed",
 			changeRecord(ctx, r, setting.DNSStatus, func(s *dnsstate.Status) { s.Hosts[netip.MustParseAddr("192.0.2.1")] = dnsstate.Host{} }),
 		},
-		{storekey.AutomaticStoreLimit, `{"bytes":1,"enforced":1,"new":1}`, "enforced", func() error {
-			return storelimit.Adjust(ctx, nil, r, 8<<30, true)
+		{storekey.AutomaticStoreLimit, `{"bytes":777,"enforced":777,"new":1}`, "777", func() error {
+			return storelimit.Adjust(ctx, nil, r, 8<<30)
 		}},
 		{storekey.Replication, `{"voters":5,"new":1}`, `"voters":5`, set(setting.Voters.Setting, "3")},
 		{storekey.BackupSettings, `{"noMarker":true,"new":1}`, "noMarker", set(setting.BackupMarker.Setting, "on")},

@@ -65,17 +65,14 @@ func Measure(ctx context.Context, host Store) map[uint64]Shard {
 }
 
 // Adjust updates the automatic limit for the memory of the smallest full peer, in bytes. A first or lower limit is enforced only once every
-// shard's size is known, and no peer is nearly full under it. None is enforced while mixed is set: older peers check no writes. The meta
-// leader calls Adjust periodically.
-func Adjust(ctx context.Context, host Store, records setting.Store, smallest int64, mixed bool) error {
+// shard's size is known, and no peer is nearly full under it. The meta leader calls Adjust periodically.
+func Adjust(ctx context.Context, host Store, records setting.Store, smallest int64) error {
 	stored, err := automatic.Get(ctx, records)
 	if err != nil {
 		return err
 	}
 	next := stored.WithMemory(smallest)
-	if mixed {
-		next.Enforced = 0
-	} else if next.Enforced != next.Bytes {
+	if next.Enforced != next.Bytes {
 		shards := Measure(ctx, host)
 		if len(shards) == len(host.Shards()) && !NearlyFull(Judge(shards, 0).Fullest, next.Bytes) {
 			next.Enforced = next.Bytes

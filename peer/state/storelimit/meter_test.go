@@ -84,7 +84,6 @@ func TestAutomaticLimitRefusesNothingThatWasThereFirst(t *testing.T) {
 			{"above the limit at the upgrade", 600 * mib, 4 * gib, false, Limit{512 * mib, 0}},
 			{"just below it", 500 * mib, 4 * gib, false, Limit{512 * mib, 0}},
 			{"a shard's size is unknown", 0, 4 * gib, true, Limit{512 * mib, 0}},
-			{"beside an older peer", 0, 4 * gib, false, Limit{512 * mib, 0}},
 			{"cleaned up", 300 * mib, 4 * gib, false, Limit{512 * mib, 512 * mib}},
 			{"a small host joins", 300 * mib, 1 * gib, false, Limit{256 * mib, 512 * mib}},
 			{"cleaned up again", 100 * mib, 1 * gib, false, Limit{256 * mib, 256 * mib}},
@@ -92,7 +91,7 @@ func TestAutomaticLimitRefusesNothingThatWasThereFirst(t *testing.T) {
 		} {
 			c.runaway = step.stored
 			c.hung[2] = step.unreported
-			if err := Adjust(t.Context(), c, c, step.memory, strings.Contains(step.what, "older peer")); err != nil {
+			if err := Adjust(t.Context(), c, c, step.memory); err != nil {
 				t.Fatal(err)
 			}
 			if got, err := Read(t.Context(), c); err != nil || got != step.want {

@@ -183,7 +183,7 @@ type member struct {
 	Witness bool              `json:"w,omitempty"`
 	Guest   bool              `json:"g,omitempty"`
 	Removed bool              `json:"r,omitempty"`
-	Level   protocol.Level    `json:"l,omitempty"` // 0 from a feeder before 0.7
+	Level   protocol.Level    `json:"l,omitempty"`
 }
 
 func encodeMember(m membership.Member) []byte {

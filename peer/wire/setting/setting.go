@@ -29,7 +29,7 @@ type Setting struct {
 	// Alias is the name that version 0.2 released, if the setting was renamed. Users may type either. The admin socket and JSON output keep
 	// the alias, so that a command and a peer of different versions understand each other.
 	Alias string
-	// Needs is the level of the release that introduced the setting. `peer set` names the peers below it.
+	// Needs is the level of the release that introduced the setting, or 0 once every supported peer knows it. `peer set` names the peers below it.
 	Needs protocol.Level
 	Help  string
 	// Default is what `peer set` prints on a new cluster.
