@@ -121,11 +121,6 @@ type clusterAccess struct{ *server }
 // Condemned implements access.Cluster.
 func (s clusterAccess) Condemned() bool { return s.Self.Cluster().Condemned() }
 
-// CheckGuestSupport implements access.Cluster.
-func (s clusterAccess) CheckGuestSupport(ctx context.Context) error {
-	return s.records.CheckGuestSupport(ctx)
-}
-
 // RefusePeer implements access.Cluster.
 func (s clusterAccess) RefusePeer(peer pki.PeerCertificate) error { return s.revoked.Refuse(peer) }
 

@@ -216,7 +216,7 @@ func (w *world) join(name, peerID string) {
 }
 
 func offer(free int64) string {
-	return replvol.Offer{Room: free, FileSystems: []string{"ext4"}, MinCopies: true}.String()
+	return replvol.Offer{Room: free, FileSystems: []string{"ext4"}}.String()
 }
 
 // remove does what `peer remove` does.

@@ -144,9 +144,6 @@ func (plainAccess) Condemned() bool { return false }
 // Revoked implements access.Cluster.
 func (plainAccess) Revoked() {}
 
-// CheckGuestSupport implements access.Cluster.
-func (plainAccess) CheckGuestSupport(context.Context) error { return nil }
-
 // RefusePeer implements access.Cluster.
 func (plainAccess) RefusePeer(pki.PeerCertificate) error { return nil }
 

@@ -81,8 +81,7 @@ func (d Departure) stageGuest(ctx context.Context) (pki.PeerRecord, error) {
 	self, _ := d.Members.Member(d.Self.ID)
 	record := pki.PeerRecord{
 		Name: d.Self.Name, Version: d.Version, Zone: self.Tags.Zone, WireGuard: d.Self.WireGuard.Public(), Addresses: []netip.Addr{d.Endpoint.Addr()},
-		Port: int(d.Endpoint.Port()), Joined: d.Now(), SupportsGuests: true, Guest: true, BehindNAT: relay.Leads(self.Address),
-		KnewCA: cluster.NewestCA(),
+		Port: int(d.Endpoint.Port()), Joined: d.Now(), Guest: true, BehindNAT: relay.Leads(self.Address), KnewCA: cluster.NewestCA(),
 	}
 	contacts, err := d.Records.Contacts(ctx, d.Members.Address)
 	if err != nil {

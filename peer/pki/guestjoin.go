@@ -43,11 +43,7 @@ type GuestReturns interface {
 
 // admitGuest is the part of admit that follows a valid guest token.
 func (s *JoinServer) admitGuest(ctx context.Context, request JoinRequest, from netip.Addr, now time.Time) (*JoinResponse, error) {
-	switch {
-	case !request.Guests:
-		return nil, refusal(ReasonTooOld, "this is a guest token, and version %s of this host cannot run as a guest: install the version of the "+
-			"other peers (%s)", request.Version, s.Version)
-	case request.Witness:
+	if request.Witness {
 		return nil, refusal(ReasonMalformed, "this is a guest token, and a witness holds replicas: use a token without --guest, or omit --witness")
 	}
 	cluster := s.Peer.Cluster()

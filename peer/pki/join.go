@@ -34,7 +34,7 @@ type Hello struct {
 	Time      time.Time `json:"time"`
 	// Links prove the current CA to a caller that trusts an earlier CA.
 	Links []Link `json:"links,omitempty"`
-	// Guests says that the peer knows guest tokens.
+	// For 0.7: without Guests, its joiner adds to the refusal of a wrong token that this peer knows no guest tokens.
 	Guests bool `json:"guests,omitempty"`
 }
 
@@ -53,12 +53,12 @@ type JoinRequest struct {
 	Addresses []netip.Addr `json:"addresses"`
 	// Port is the joiner's one TCP port and UDP gossip port.
 	Port int `json:"port"`
-	// Keys is the newest format of the cluster's keys that the joiner can read. Older versions omit it.
-	Keys int `json:"keys,omitempty"`
-	// Domains says that the joiner supports a custom cluster domain.
+	// For 0.7: its peers refuse a joiner without these. Keys is the newest format of the cluster's keys that the joiner can read. Domains and
+	// Guests are always true.
+	Keys    int  `json:"keys,omitempty"`
 	Domains bool `json:"domains,omitempty"`
-	// Guests says that the joiner can run as a guest, and beside guests. The token decides whether it becomes one.
-	Guests    bool `json:"guests,omitempty"`
+	Guests  bool `json:"guests,omitempty"`
+
 	BehindNAT bool `json:"behindNAT,omitempty"`
 	Witness   bool `json:"witness,omitempty"`
 	// Uses are the joiner's networks, which must not collide with the cluster's CIDRs.
@@ -85,7 +85,7 @@ type PeerRecord struct {
 	Port      int
 	Joined    time.Time
 	Witness   bool `json:",omitempty"` // it only votes, and has no Node
-	// SupportsGuests is missing from the record of a peer whose version knows no guests.
+	// For 0.7: it refuses guests while a stored record lacks SupportsGuests. Package records sets it at every write.
 	SupportsGuests bool `json:",omitempty"`
 
 	// The other fields are set for guests only.

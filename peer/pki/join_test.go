@@ -498,7 +498,6 @@ func TestGuestRequests(t *testing.T) {
 		}
 	}
 	for want, change := range map[string]func(*JoinRequest){
-		"cannot run as a guest":   func(r *JoinRequest) { r.Guests = false },
 		"not a valid label value": func(r *JoinRequest) { r.Zone = "a b" },
 		"not printable":           func(r *JoinRequest) { r.Version = "\x1b[2J" },
 		"at most 64":              func(r *JoinRequest) { r.Version = strings.Repeat("1", 65) },
@@ -514,6 +513,26 @@ func TestGuestRequests(t *testing.T) {
 		change(&request)
 		if _, err := d.server.admitGuest(t.Context(), request, from, noon); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q, got: %v", want, err)
+		}
+	}
+}
+
+// For 0.7: its peers and joiners read these fields.
+func TestJoinMessagesSuitTheLastRelease(t *testing.T) {
+	d := newJoinFixture(t, noon)
+	joiner, _ := d.newJoiner(t, "second")
+	request, err := joiner.request(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		message any
+		field   string
+	}{
+		{request, `"keys":2`}, {request, `"domains":true`}, {request, `"guests":true`}, {d.peer.hello("test", noon), `"guests":true`},
+	} {
+		if text, err := json.Marshal(c.message); err != nil || !strings.Contains(string(text), c.field) {
+			t.Errorf("%T lacks %s: %s (%v)", c.message, c.field, text, err)
 		}
 	}
 }

@@ -107,8 +107,7 @@ func (j Joiner) joinThrough(ctx context.Context, address string) (*Joined, error
 		return nil, err
 	}
 	defer conn.Close()
-	hello, err := j.checkHello(ctx, conn, address)
-	if err != nil {
+	if err := j.checkHello(ctx, conn, address); err != nil {
 		return nil, err
 	}
 	request, err := j.request(conn.Conn)
@@ -117,11 +116,6 @@ func (j Joiner) joinThrough(ctx context.Context, address string) (*Joined, error
 	}
 	var response JoinResponse
 	if err := call(ctx, conn.client, http.MethodPost, address, joinPath, request, &response); err != nil {
-		var refused *Refusal
-		if errors.As(err, &refused) && refused.Reason == ReasonWrongToken && !hello.Guests {
-			refused.Message += fmt.Sprintf("; or it is a guest token, which peer %s of version %s does not know: upgrade all peers first",
-				hello.Name, hello.Version)
-		}
 		return nil, err
 	}
 	if response.Guest != nil {
@@ -146,21 +140,21 @@ func (j Joiner) joinThrough(ctx context.Context, address string) (*Joined, error
 }
 
 // checkHello compares the clocks before the token's secret is sent: a host with the wrong date cannot check a certificate's validity period.
-func (j Joiner) checkHello(ctx context.Context, conn *pinnedConn, address string) (Hello, error) {
+func (j Joiner) checkHello(ctx context.Context, conn *pinnedConn, address string) error {
 	var hello Hello
 	if err := call(ctx, conn.client, http.MethodGet, address, helloPath, nil, &hello); err != nil {
-		return hello, err
+		return err
 	}
 	now := j.Now()
 	if err := CheckClock(now, hello.Time); err != nil {
-		return hello, err
+		return err
 	}
 	leaf := conn.ConnectionState().PeerCertificates[0]
 	if within(conn.ca, now).After(leaf.NotAfter.Add(MaxClockDifference)) || now.Before(leaf.NotBefore.Add(-MaxClockDifference)) {
-		return hello, fmt.Errorf("the certificate of the peer at %s is valid from %s to %s, and it is %s now", address, stamp(leaf.NotBefore),
+		return fmt.Errorf("the certificate of the peer at %s is valid from %s to %s, and it is %s now", address, stamp(leaf.NotBefore),
 			stamp(leaf.NotAfter), stamp(now))
 	}
-	return hello, nil
+	return nil
 }
 
 func (j Joiner) request(conn *tls.Conn) (JoinRequest, error) {

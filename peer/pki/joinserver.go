@@ -156,15 +156,6 @@ func (s *JoinServer) admit(ctx context.Context, request JoinRequest, from netip.
 	if token.Guest {
 		return s.admitGuest(ctx, request, from, now)
 	}
-	if cluster.Generation > 0 && request.Keys < formatVersion {
-		return nil, refusal(ReasonTooOld,
-			"this cluster has rotated its keys, and version %s of this host cannot read them: install the version of the other peers "+
-				"(%s)", request.Version, s.Version)
-	}
-	if cluster.CustomDomain != "" && !request.Domains {
-		return nil, refusal(ReasonTooOld, "this cluster has the domain %s, and version %s of this host supports only %s: install the version of the "+
-			"other peers (%s)", cluster.CustomDomain, request.Version, DefaultDomain, s.Version)
-	}
 	record, csr, err := request.validate(cluster)
 	if err != nil {
 		return nil, err
@@ -280,6 +271,6 @@ func (r JoinRequest) validate(cluster *Cluster) (PeerRecord, *x509.CertificateRe
 	}
 	return PeerRecord{
 		PeerID: id, Name: r.Name, Version: r.Version, Zone: r.Zone,
-		WireGuard: wireGuard, Addresses: r.Addresses, Port: r.Port, SupportsGuests: r.Guests,
+		WireGuard: wireGuard, Addresses: r.Addresses, Port: r.Port,
 	}, csr, nil
 }

@@ -85,8 +85,7 @@ func (r *Registry) Run(ctx context.Context) error {
 	for sleep.For(ctx, tick) == nil {
 		r.config.Replicas.Store.ExpireUploads()
 		r.config.Replicas.Store.ExpirePromises()
-		members, _ := r.config.Hosts.count()
-		plan.noteMembers(time.Now(), members)
+		plan.noteMembers(time.Now(), r.config.Hosts.count())
 		if !plan.due(time.Now(), fmt.Sprint(r.config.Hosts.Alive(), r.config.Leads()), r.degraded.Swap(false)) {
 			continue
 		}
@@ -188,7 +187,7 @@ func (r *Registry) repair(ctx context.Context, referenced []imageapi.Blob) error
 	if err != nil {
 		return err
 	}
-	if capable, _ := r.config.Hosts.count(); result.Single == 0 || capable < replicas.Wanted {
+	if result.Single == 0 || r.config.Hosts.count() < replicas.Wanted {
 		r.single.Store(nil)
 		return nil
 	}

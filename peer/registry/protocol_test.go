@@ -16,7 +16,6 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"shoal/mesh/membership"
 	"shoal/peer/registry/registrytest"
 	"shoal/peer/wire/imageapi"
 )
@@ -143,9 +142,6 @@ func TestBadPushesSetNoTag(t *testing.T) {
 	a.upload("shop/"+strings.Repeat("a", 250), random(1)).want(400, "NAME_INVALID")
 	a.do("DELETE", blobPath("shop/web", good.blobs[1]), nil).want(405, "UNSUPPORTED")
 
-	c.Gossip(c.Peers[1], func(m *membership.Member) { m.Tags.Registry = false })
-	a.upload("shop/web", random(1)).want(403, "upgrade or remove peer-2")
-	c.Gossip(c.Peers[1], func(m *membership.Member) { m.Tags.Registry = true })
 	c.Catalog.Change(func(s *registrytest.State) {
 		s.Namespaces["shop"] = imageapi.Namespace{UID: "uid-shop", Terminating: true}
 	})

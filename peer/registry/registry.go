@@ -57,18 +57,14 @@ func (h Hosts) Name(peerID string) string {
 	return peerID
 }
 
-// count returns how many hosts, live or not, can store blobs, and the names of the nodes that cannot.
-func (h Hosts) count() (capable int, outdated []string) {
+// count returns how many hosts, live or not, can store blobs.
+func (h Hosts) count() (capable int) {
 	for _, member := range h.Members() {
-		switch {
-		case !member.Belongs() || member.Tags.Witness:
-		case member.Tags.Registry:
+		if member.Tags.Registry && member.Belongs() {
 			capable++
-		default:
-			outdated = append(outdated, member.Name)
 		}
 	}
-	return capable, outdated
+	return capable
 }
 
 // Config is what the registry needs of its peer.
@@ -140,15 +136,9 @@ func (c cluster) PublicHost(ctx context.Context) string {
 	return host
 }
 
-// Outdated implements distribution.Cluster.
-func (c cluster) Outdated() []string {
-	_, outdated := c.config.Hosts.count()
-	return outdated
-}
-
 // Degraded implements distribution.Cluster.
 func (c cluster) Degraded() bool {
-	if capable, _ := c.config.Hosts.count(); capable < replicas.Wanted {
+	if c.config.Hosts.count() < replicas.Wanted {
 		return false
 	}
 	c.degraded.Store(true)

@@ -42,10 +42,6 @@ type Offer struct {
 	ShuttingDown bool `json:"shuttingDown,omitempty"`
 	// Freezes says that the host freezes pods whose volumes have lost their leases.
 	Freezes bool `json:"freezes,omitempty"`
-	// MinCopies says that the peer keeps and enforces [Record.MinCopies]. A peer of version 0.2 would drop the field.
-	MinCopies bool `json:"minCopies,omitempty"`
-	// UnwrapsKeys says that the peer can open a volume whose passphrase was changed. Version 0.2 cannot.
-	UnwrapsKeys bool `json:"unwrapsKeys,omitempty"`
 	// Lacks is the reason why the host accepts no replicas, if any.
 	Lacks string `json:"lacks,omitempty"`
 }
@@ -53,7 +49,7 @@ type Offer struct {
 // OfferOf parses a node's offer. A missing or invalid annotation offers nothing.
 func OfferOf(node *corev1.Node) (o Offer) {
 	if json.Unmarshal([]byte(node.Annotations[OfferAnnotation]), &o) != nil {
-		return Offer{Lacks: "the peer's version does not support replicated volumes"}
+		return Offer{Lacks: "its peer has announced no capacity for volumes"}
 	}
 	return o
 }
@@ -72,7 +68,14 @@ func (o *Offer) NoteReplicas(all []*Record, host string, alive func(*Member) boo
 	slices.SortFunc(o.LastReplicas, func(a, b LastReplica) int { return strings.Compare(a.Claim, b.Claim) })
 }
 
+// String returns the value of [OfferAnnotation].
 func (o Offer) String() string {
-	text, _ := json.Marshal(o) // cannot fail for this type
+	// For 0.7: it refuses the parameter minCopies and passphrase changes while a node that accepts replicas lacks these two fields.
+	annotation := struct {
+		Offer
+		MinCopies   bool `json:"minCopies,omitempty"`
+		UnwrapsKeys bool `json:"unwrapsKeys,omitempty"`
+	}{o, o.Lacks == "", o.Lacks == ""}
+	text, _ := json.Marshal(annotation) // cannot fail for this type
 	return string(text)
 }

@@ -99,8 +99,7 @@ func (s Service) canSetTrust(ctx context.Context, client kubernetes.Interface, p
 	}
 	// Local volumes of invited namespaces stay on a guest.
 	_, obstacles := s.Departures.CheckLeave(ctx, peer.Name, progress, departure.LocalClaim)
-	return errors.Join(obstacles, s.Records.CheckGuestSupport(ctx), s.Keyring.CheckAble(ctx, peer.Name),
-		s.Departures.CheckNoStrandedVolumes(ctx, client, peer.Name))
+	return errors.Join(obstacles, s.Keyring.CheckAble(ctx, peer.Name), s.Departures.CheckNoStrandedVolumes(ctx, client, peer.Name))
 }
 
 func isReady(node *corev1.Node) bool {
@@ -183,15 +182,11 @@ func (s Service) demote(ctx context.Context, client kubernetes.Interface, peer p
 	return listManualSteps(ctx, client, progress)
 }
 
-// Problems returns the status lines about peers that weaken the isolation of guests.
+// Problems returns the status lines about guests that still know the keys from their time as full peers.
 func Problems(cluster *pki.Cluster, peers []pki.PeerRecord) (found []problems.Line) {
-	hasGuests := slices.ContainsFunc(peers, func(p pki.PeerRecord) bool { return p.Guest })
 	for _, peer := range peers {
 		if cluster.KeysKnownTo(peer) {
 			found = append(found, problems.GuestKnowsKeys.Line(peer.Name))
-		}
-		if hasGuests && !peer.SupportsGuests {
-			found = append(found, problems.NoGuestSupport.Line(peer.Name, peer.Version))
 		}
 	}
 	order.By(found, func(a, b *problems.Line) int { return strings.Compare(a.Text, b.Text) })

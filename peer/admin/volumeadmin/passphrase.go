@@ -31,9 +31,6 @@ func (s Service) SetPassphrase(ctx context.Context, volume string, passphrase []
 	ref := pv.Spec.CSI.NodeStageSecretRef
 	secrets := host.Client.CoreV1().Secrets(ref.Namespace)
 	secret, err := secrets.Get(ctx, ref.Name, metav1.GetOptions{})
-	if err == nil {
-		err = host.CanRewrap(ctx)
-	}
 	if err == nil { // completes an earlier change, and proves that the Secret unlocks all its volumes
 		_, err = rewrapAll(ctx, host, secret)
 	}

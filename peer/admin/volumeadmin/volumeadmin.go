@@ -47,7 +47,6 @@ type Host struct {
 type Agent interface {
 	PersistentVolume(ctx context.Context, volume string) (*corev1.PersistentVolume, error)
 	IOStats(ctx context.Context) (map[string]*control.IOStats, error)
-	CanRewrap(ctx context.Context) error
 	Rewrap(ctx context.Context, r *replvol.Record, key []byte, passphrase string) error
 	CanRestore(ctx context.Context, r *replvol.Record) error
 	Restore(ctx context.Context, name string, seal *replvol.Seal, extents io.Reader) error

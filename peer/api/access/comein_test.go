@@ -207,13 +207,6 @@ func TestTokensAndRecordsAreGuarded(t *testing.T) {
 			t.Errorf("%s is deleted: %v", secret.Name, err)
 		}
 	}
-	olderPeer.Store(true)
-	forGuests := kube.GuestTokenSecret(token, time.Now().Add(time.Hour), "")
-	_, refused := admin.CoreV1().Secrets("kube-system").Create(t.Context(), forGuests, metav1.CreateOptions{})
-	olderPeer.Store(false)
-	if !apierrors.IsForbidden(refused) || !strings.Contains(refused.Error(), "older: alpha") {
-		t.Errorf("a guest token beside an older peer: %v", refused)
-	}
 	condemned.Store(true)
 	defer condemned.Store(false)
 	again := kube.TokenSecret(token, time.Now().Add(time.Hour), "")

@@ -125,18 +125,6 @@ func (g *Guard) mayComeIn(ctx context.Context, a admission.Attributes, what stri
 	return nil
 }
 
-func (g *Guard) validateToken(ctx context.Context, a admission.Attributes) error {
-	if err := g.mayComeIn(ctx, a, "it lets hosts join"); err != nil {
-		return err
-	}
-	if secret, is := a.GetObject().(*core.Secret); is && a.GetOperation() == admission.Create && kube.ForGuests(secret.Data) {
-		if err := g.cluster.CheckGuestSupport(ctx); err != nil {
-			return admission.NewForbidden(a, err)
-		}
-	}
-	return nil
-}
-
 // Validate implements admission.ValidationInterface.
 func (g *Guard) Validate(ctx context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
 	if writesImageSpec(a) {
@@ -148,7 +136,7 @@ func (g *Guard) Validate(ctx context.Context, a admission.Attributes, _ admissio
 			errors.New("the cluster is rotating its keys after a peer was revoked: create a token when that is finished (`peer rotate` shows the "+
 				"progress)"))
 	case token:
-		return g.validateToken(ctx, a)
+		return g.mayComeIn(ctx, a, "it lets hosts join")
 	case record:
 		return g.mayComeIn(ctx, a, "peers delete the objects that it lists")
 	case releaseRecord(a):

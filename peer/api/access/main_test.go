@@ -1,7 +1,6 @@
 package access_test
 
 import (
-	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -20,8 +19,6 @@ var (
 	admin  kubernetes.Interface
 	// condemned says that the cluster is rotating compromised keys.
 	condemned atomic.Bool
-	// olderPeer says that a peer's version knows no guests.
-	olderPeer atomic.Bool
 	// removedPeers has the IDs of peers that have left.
 	removedPeers sync.Map
 )
@@ -38,13 +35,6 @@ type fakeCluster struct{}
 
 func (fakeCluster) Condemned() bool { return condemned.Load() }
 func (fakeCluster) Revoked()        {}
-
-func (fakeCluster) CheckGuestSupport(context.Context) error {
-	if olderPeer.Load() {
-		return errors.New("older: alpha")
-	}
-	return nil
-}
 
 func (fakeCluster) RefusePeer(peer pki.PeerCertificate) error {
 	if _, removed := removedPeers.Load(peer.PeerID); removed {

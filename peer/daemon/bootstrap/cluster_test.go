@@ -129,7 +129,6 @@ func (c *cluster) trusted(name string, keys *pki.Cluster) *trustedPeer {
 	p := c.serve(name, keys)
 	c.register(pki.PeerRecord{
 		PeerID: p.self.ID, Name: name, WireGuard: p.self.WireGuard.Public(), Addresses: []netip.Addr{p.address.Addr()}, Port: int(p.address.Port()),
-		SupportsGuests: true,
 	})
 	return p
 }

@@ -17,7 +17,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/consensus"
 	"shoal/internal/rules/guest"
 	"shoal/mesh/relay"
 	"shoal/peer/daemon/config"
@@ -70,7 +69,7 @@ func TestGuestJoin(t *testing.T) {
 		t.Errorf("pod ranges %s and %s", own, other.Self.GuestState().PodRange)
 	}
 	if peers := must(c.records.Peers(t.Context())); len(peers) != 1 {
-		t.Errorf("older versions see %v", peers)
+		t.Errorf("the full peers are %v", peers)
 	}
 
 	t.Run("return gives a guest no keys", func(t *testing.T) {
@@ -91,7 +90,7 @@ func TestGuestJoin(t *testing.T) {
 		}
 	})
 	t.Run("a guest takes no name", func(t *testing.T) {
-		c.register(pki.PeerRecord{PeerID: "00000000000000aa", Name: "down", SupportsGuests: true})
+		c.register(pki.PeerRecord{PeerID: "00000000000000aa", Name: "down"})
 		must(c.api.CoreV1().Nodes().Create(t.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "orphan"}}, metav1.CreateOptions{}))
 		for _, name := range []string{"alpha", "down", "edge", "orphan"} {
 			_, err := c.start(c.host(name))
@@ -124,13 +123,6 @@ func TestGuestJoin(t *testing.T) {
 		cfg.Addresses = []string{joinPort(t, e.Self)}
 		_, err := c.start(cfg)
 		refused(t, err, "is a guest")
-	})
-	t.Run("older versions", func(t *testing.T) {
-		joins := registry{JoinServer: &JoinServer{Records: c.records}}
-		refused(t, joins.checkVersion(t.Context(), pki.PeerRecord{Version: "0.2"}), "this cluster has guests")
-		c.register(pki.PeerRecord{PeerID: "00000000000000aa", Name: "down"})
-		_, err := c.start(c.host("early"))
-		refused(t, err, "older: down")
 	})
 }
 
@@ -354,9 +346,6 @@ func TestGuestsAfterRestore(t *testing.T) {
 		t.Error("a guest's record outlasts its name and its pod range")
 	}
 	c := newCluster(t)
-	if has := must(c.records.HasGuests(t.Context(), consensus.Linearizable)); has {
-		t.Error("a new cluster has guests")
-	}
 	// A guest that joined after the backup has a valid certificate, and is neither on record nor revoked.
 	refused(t, c.revoked.Refuse(pki.PeerCertificate{PeerID: "00000000000000aa", Name: "edge", Guest: true}), "not registered")
 }

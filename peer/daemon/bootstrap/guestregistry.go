@@ -44,12 +44,6 @@ func (r registry) RegisterGuest(ctx context.Context, record pki.PeerRecord, from
 }
 
 func (r registry) registerGuest(ctx context.Context, record pki.PeerRecord, from netip.Addr) (pki.PeerRecord, error) {
-	var older records.OlderPeersError
-	if err := r.Records.CheckGuestSupport(ctx); errors.As(err, &older) {
-		return record, &pki.Refusal{Reason: pki.ReasonTooOld, Message: err.Error()}
-	} else if err != nil {
-		return record, err
-	}
 	owner, err := r.Records.Owner(ctx, record.Name)
 	switch {
 	case err != nil:

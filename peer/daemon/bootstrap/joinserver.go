@@ -69,10 +69,7 @@ func (r registry) RegisterPeer(ctx context.Context, record pki.PeerRecord) error
 	if err := r.peers.wait(ctx, record.Name); err != nil {
 		return err
 	}
-	err := r.checkVersion(ctx, record)
-	if err == nil {
-		err = r.Records.Register(ctx, r.JoinServer.Members.IsAlive, record)
-	}
+	err := r.Records.Register(ctx, r.JoinServer.Members.IsAlive, record)
 	if err != nil {
 		r.peers.forget(record.Name)
 	}
@@ -83,19 +80,6 @@ func (r registry) RegisterPeer(ctx context.Context, record pki.PeerRecord) error
 		return pki.NameTakenRefusal(record.Name)
 	}
 	return err
-}
-
-// checkVersion refuses a host whose API would accept guests as ordinary nodes.
-func (r registry) checkVersion(ctx context.Context, record pki.PeerRecord) error {
-	if record.SupportsGuests {
-		return nil
-	}
-	if has, err := r.Records.HasGuests(ctx, consensus.Linearizable); err != nil || !has {
-		return err
-	}
-	return &pki.Refusal{Reason: pki.ReasonTooOld, Message: fmt.Sprintf(
-		"this cluster has guests, and version %s of this host does not support them: install the version of the other peers (%s)",
-		record.Version, r.Version)}
 }
 
 // Contacts implements pki.GuestJoins.

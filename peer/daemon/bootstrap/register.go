@@ -26,12 +26,11 @@ func (e *Entry) Register(ctx context.Context, group *errgroup.Group, r *records.
 	write := func(ctx context.Context) error {
 		joined := now()
 		if e.Config.Witness {
-			joined = joined.Add(never) // or the record would be deleted for lack of a Node, also by peers of older versions
+			joined = joined.Add(never) // or the record would be deleted for lack of a Node
 		}
 		return r.Register(ctx, alive, pki.PeerRecord{
 			PeerID: e.Self.ID, Name: e.Self.Name, Version: e.Config.Version, Zone: e.Config.Zone, Witness: e.Config.Witness,
 			WireGuard: e.Self.WireGuard.Public(), Addresses: []netip.Addr{e.Address}, Port: e.Config.Port, Joined: joined,
-			SupportsGuests: true,
 		})
 	}
 	later := func() {

@@ -129,13 +129,6 @@ var (
 		Fix:    "`sudo peer set-trust NAME guest --yes`",
 		Topic:  "guests", Manual: "guests",
 	})
-	NoGuestSupport = problem(Problem{
-		Phrase: "does not restrict guests",
-		Text:   "%s runs version %s, whose API does not restrict guests (upgrade it, or stop it)",
-		Cause:  "Through a full peer older than 0.3, a guest can change what other nodes rely on",
-		Fix:    "Upgrade or stop that peer",
-		Topic:  "guests", Manual: "guests",
-	})
 )
 
 // Problems of the registry.

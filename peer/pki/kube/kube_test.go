@@ -121,7 +121,7 @@ func TestGuestToken(t *testing.T) {
 	if err != nil || !record.Guest || record.Check(token.ID, token.Secret, time.Now()) != nil || record.Check(token.ID, "x", time.Now()) == nil {
 		t.Errorf("%+v, %v", record, err)
 	}
-	for _, key := range []string{"token-secret", tokenHashKey} { // all that older versions read
+	for _, key := range []string{"token-secret", tokenHashKey} { // these admit full peers
 		if _, has := secret.Data[key]; has {
 			t.Errorf("with %s, an older peer would admit the host as a trusted one", key)
 		}

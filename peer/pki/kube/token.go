@@ -46,7 +46,7 @@ func TokenSecret(t pki.Token, expires time.Time, description string) *corev1.Sec
 // tokenHashKey is where the Secret of a join token has the hash of the token's secret, in place of the secret itself.
 const tokenHashKey = "token-hash"
 
-// guestHashKey is tokenHashKey for a guest token. Versions without guests find no secret in such a Secret, so they admit no host with it.
+// guestHashKey is tokenHashKey for a guest token.
 const guestHashKey = "guest-token-hash"
 
 // GuestTokenSecret is TokenSecret for a token that admits guests.

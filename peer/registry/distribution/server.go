@@ -55,8 +55,6 @@ type Cluster interface {
 	Platforms(ctx context.Context) []string
 	// PublicHost is the setting ui-host, or "".
 	PublicHost(ctx context.Context) string
-	// Outdated names the peers of a release without a registry.
-	Outdated() []string
 	// Degraded is called after a push that got only one replica. It reports whether the cluster normally has a second host.
 	Degraded() bool
 }
@@ -176,10 +174,6 @@ func (c *call) enterNamespace(ctx context.Context) error {
 		return err
 	case c.verb == imageapi.VerbPush && namespace.Terminating:
 		return refuse(ociregistry.ErrDenied, "namespace %s is being deleted", c.namespace)
-	}
-	// Older peers cannot pull from the registry, and would let users write Images that name the blobs of other namespaces.
-	if outdated := c.Cluster.Outdated(); c.verb == imageapi.VerbPush && len(outdated) > 0 {
-		return refuse(ociregistry.ErrDenied, "the registry needs Shoal 0.3 or later on all nodes: upgrade or remove %s", strings.Join(outdated, ", "))
 	}
 	c.owner = namespace.UID
 	return nil

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"shoal/consensus"
 	"shoal/consensus/store"
@@ -32,39 +31,6 @@ func (r *Records) AllPeers(ctx context.Context, level consensus.ReadLevel) ([]pk
 func (r *Records) peersAt(ctx context.Context, prefix string, level consensus.ReadLevel) ([]pki.PeerRecord, error) {
 	peers, err := readAll[pki.PeerRecord](ctx, r, prefix, level)
 	return slices.Collect(maps.Values(peers)), err
-}
-
-// HasGuests reports whether the cluster has a guest.
-func (r *Records) HasGuests(ctx context.Context, level consensus.ReadLevel) (bool, error) {
-	list, err := r.host.List(ctx, consensus.MetaShard, consensus.ListOptions{Prefix: storekey.Guests, Limit: 1}, level)
-	return len(list.KVs) > 0, err
-}
-
-// OlderPeersError names the full peers whose version knows no guests. Their API would accept a guest as an ordinary node.
-type OlderPeersError []string
-
-func (e OlderPeersError) Error() string {
-	return "guests need version 0.3 or later on every peer, also on those that are down; older: " + strings.Join(e, ", ") +
-		" (run `peer upgrade`, or `peer delete node NAME` for a host that will not come back)"
-}
-
-// CheckGuestSupport returns an OlderPeersError unless every full peer supports guests. Each peer rewrites its record when it starts.
-func (r *Records) CheckGuestSupport(ctx context.Context) error {
-	peers, err := r.peersAt(ctx, storekey.Peers, consensus.Linearizable)
-	if err != nil {
-		return err
-	}
-	var older OlderPeersError
-	for _, peer := range peers {
-		if !peer.SupportsGuests {
-			older = append(older, peer.Name)
-		}
-	}
-	slices.Sort(older)
-	if len(older) > 0 {
-		return older
-	}
-	return nil
 }
 
 // RegisterGuest stores a guest's record, its name and a pod range in one transaction, and returns the record with the range. The same guest may
@@ -116,7 +82,7 @@ func (r *Records) RegisterGuest(ctx context.Context, record pki.PeerRecord, clus
 }
 
 func guestWrite(record pki.PeerRecord, unknown jsonfields.Unknown) (store.Transaction, error) {
-	value, err := unknown.Marshal(record)
+	value, err := encodePeer(record, unknown)
 	return store.Transaction{
 		Ops: []store.Op{{Key: storekey.Guests + record.PeerID, Value: value}, {Key: storekey.Names + record.Name, Value: []byte(record.PeerID)}},
 	}, err

@@ -10,6 +10,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/internal/jsonfields"
 	"shoal/peer/pki"
 	"shoal/peer/wire/storekey"
 )
@@ -24,7 +25,7 @@ var ErrNameTaken = errors.New("the name is taken")
 // because gossip does not know whether a guest is alive. Nor can it take the name of a peer in maintenance, or with a volume's last in-sync replica
 // (NameHeldError). With ErrNameTaken, nothing was written.
 func (r *Records) Register(ctx context.Context, alive func(peerID string) bool, record pki.PeerRecord) error {
-	value, err := json.Marshal(record)
+	value, err := encodePeer(record, "")
 	if err != nil {
 		return err
 	}
@@ -63,6 +64,12 @@ func (r *Records) Register(ctx context.Context, alive func(peerID string) bool, 
 			return err
 		}
 	}
+}
+
+// encodePeer returns the stored form of a full peer's or a guest's record.
+func encodePeer(record pki.PeerRecord, unknown jsonfields.Unknown) ([]byte, error) {
+	record.SupportsGuests = true
+	return unknown.Marshal(record)
 }
 
 // Owner returns the ID of the peer that has a node name, or "".

@@ -55,7 +55,7 @@ func (h *Host) offerNow(all []*replvol.Record, before replvol.Offer) replvol.Off
 	} else {
 		free = (free - free/10) >> 20 << 20
 	}
-	return replvol.Offer{Room: free, FileSystems: driver.Makeable(), Freezes: fence.CanFreeze(), MinCopies: true, UnwrapsKeys: true}
+	return replvol.Offer{Room: free, FileSystems: driver.Makeable(), Freezes: fence.CanFreeze()}
 }
 
 // unreservedSpace returns the free space of the disk, minus the space that this node's sparse replicas may still allocate.

@@ -66,26 +66,9 @@ func (h *Host) trySecret(ctx context.Context, r *replvol.Record, secret *corev1.
 	return passphraseCheck{}, nil
 }
 
-// CanRewrap returns an error while a node could not open a volume whose passphrase was changed.
-func (h *Host) CanRewrap(ctx context.Context) error {
-	nodes, err := h.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return err
-	}
-	for i := range nodes.Items {
-		if offer := replvol.OfferOf(&nodes.Items[i]); offer.Lacks == "" && !offer.UnwrapsKeys {
-			return fmt.Errorf("node %s runs version 0.2, which does not support passphrase changes: upgrade it first", nodes.Items[i].Name)
-		}
-	}
-	return nil
-}
-
 // Rewrap gives a volume with a known data key another passphrase. Snapshots have no Secret of their own, so they follow the last volume that
 // shares their seal.
 func (h *Host) Rewrap(ctx context.Context, r *replvol.Record, key []byte, passphrase string) error {
-	if err := h.CanRewrap(ctx); err != nil {
-		return err
-	}
 	seal, err := replvol.Wrap(key, passphrase, []byte(rand.Text()))
 	if err != nil {
 		return err

@@ -56,15 +56,6 @@ func NewBlueprint(ctx context.Context, client kubernetes.Interface, claim *corev
 	if o.size, err = sizeOf(claim, o.fileSystem(claim)); err != nil {
 		return nil, err
 	}
-	if o.minCopies > 1 {
-		nodes, err := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
-		for i := 0; err == nil && i < len(nodes.Items); i++ {
-			err = supportsMinCopies(&nodes.Items[i])
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
 	if err := CheckTopology(o.class, node); err != nil {
 		return nil, err
 	}

@@ -89,10 +89,7 @@ func (p *pass) readAttributes(name string, into *parameters) error {
 	if class.DriverName != replvol.Driver {
 		return fmt.Errorf("attributes class %s belongs to driver %s, not %s", name, class.DriverName, replvol.Driver)
 	}
-	if err = into.read(class.Parameters, true); err == nil {
-		err = p.checkMinCopies(into.minCopies)
-	}
-	if err != nil {
+	if err := into.read(class.Parameters, true); err != nil {
 		return fmt.Errorf("attributes class %s: %w", name, err)
 	}
 	return nil
@@ -108,9 +105,6 @@ func (o *order) record() replvol.Record {
 func (p *pass) createRecord(ctx context.Context, o *order) error {
 	claim := o.claim
 	r := o.record()
-	if err := p.checkMinCopies(o.minCopies); err != nil {
-		return err
-	}
 	source, err := p.sourceOf(ctx, o)
 	if err != nil {
 		return err
