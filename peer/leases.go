@@ -53,7 +53,7 @@ func (b *base) startLeases(ctx context.Context, group *errgroup.Group, own lease
 	b.dialBack().Handle(calls)
 	calls.Handle("POST "+noderpc.QuarantinedPath, noderpc.QuarantinedHandler(b.host.Quarantined))
 	renewer := &heartbeat.Renewer{
-		Store: b.host, Link: b.link, Calls: b.nodecalls, PeerID: b.Self.ID, Name: b.Self.Name, Table: b.leases, Clock: b.clock,
+		Store: b.host, Link: b.link, PeerID: b.Self.ID, Name: b.Self.Name, Table: b.leases, Clock: b.clock,
 		Node: own.node, Health: own.report, Healthy: own.healthy, NoVisitors: own.noVisitors, Voucher: b.voucher(), Log: b.log,
 	}
 	group.Go(func() error { return server.Serve(ctx, renewals) })

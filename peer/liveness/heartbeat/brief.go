@@ -17,7 +17,7 @@ import (
 //	<now> <seen> <node>
 //	<renewed> <seen> <ahead> <clocks> <nodes>
 //
-// Times are nanoseconds. A peer sends brief requests once the leader has offered them on that connection, and only those get a brief response.
+// Times are nanoseconds. A connection's first request is JSON. Only a brief request gets a brief response.
 // A brief request repeats the health record of the connection's last JSON request, so a record costs nothing while it does not change.
 
 // told is a response on the wire: the leader's answer, or the reason for a refusal.
@@ -26,8 +26,6 @@ type told struct {
 	Refused string `json:"refused,omitempty"`
 	// Leader is the meta leader, if another peer responds: that peer has relayed the renewal, or refuses it.
 	Leader string `json:"leader,omitempty"`
-	// Brief says that the leader understands brief lines.
-	Brief bool `json:"brief,omitempty"`
 	// Cluster is sent only to guests: see takeGuest.
 	Cluster *Briefing `json:"cluster,omitempty"`
 }
@@ -68,7 +66,11 @@ func parseRequest(line []byte) (request, error) {
 // appendLine appends the response to line: in the brief form if that is allowed and can express every field, and otherwise as JSON.
 func (t told) appendLine(line []byte, brief bool) ([]byte, error) {
 	if !brief || t.Revoked || t.NoVisitors || t.Refused != "" || t.Leader != "" || t.Cluster != nil {
-		return appendJSON(line, t)
+		// For 0.7: its peers send brief requests only after a response with this field.
+		return appendJSON(line, struct {
+			told
+			Brief bool `json:"brief"`
+		}{t, true})
 	}
 	line = appendNumbers(line, t.Renewed.UnixNano(), int64(t.Seen), int64(t.Clock.Ahead), int64(t.Clock.Clocks), int64(t.Clock.Nodes))
 	return append(line, '\n'), nil
@@ -83,7 +85,7 @@ func parseTold(line []byte) (told, error) {
 		return told{}, errLine
 	}
 	verdict := lease.Verdict{Ahead: time.Duration(ahead), Clocks: int(clocks), Nodes: int(nodes)}
-	return told{answer: answer{Renewed: time.Unix(0, renewed), Seen: store.Revision(seen), Clock: verdict}, Brief: true}, nil
+	return told{answer: answer{Renewed: time.Unix(0, renewed), Seen: store.Revision(seen), Clock: verdict}}, nil
 }
 
 func appendNumbers(line []byte, numbers ...int64) []byte {

@@ -1,9 +1,6 @@
 package heartbeat
 
 import (
-	"bufio"
-	"encoding/json"
-	"net"
 	"reflect"
 	"testing"
 	"time"
@@ -23,11 +20,13 @@ func TestOnlyTheUsualIsBrief(t *testing.T) {
 
 		`{"node":"","now":"0001-01-01T00:00:00Z","seen":0,"quarantined":[3]}`: request{Quarantined: []uint64{3}},
 
-		`{"renewed":"0001-01-01T00:00:00Z","clock":{"ahead":0,"clocks":0,"nodes":0},"seen":0,"refused":"no"}`: told{Refused: "no"},
-		`{"renewed":"0001-01-01T00:00:00Z","clock":{"ahead":0,"clocks":0,"nodes":0},"seen":0,"broken":true}`: told{
+		`{"renewed":"0001-01-01T00:00:00Z","clock":{"ahead":0,"clocks":0,"nodes":0},"seen":0,"refused":"no","brief":true}`: told{
+			Refused: "no",
+		},
+		`{"renewed":"0001-01-01T00:00:00Z","clock":{"ahead":0,"clocks":0,"nodes":0},"seen":0,"broken":true,"brief":true}`: told{
 			answer: answer{Revoked: true},
 		},
-		`{"renewed":"0001-01-01T00:00:00Z","clock":{"ahead":0,"clocks":0,"nodes":0},"seen":0,"noVisitors":true}`: told{
+		`{"renewed":"0001-01-01T00:00:00Z","clock":{"ahead":0,"clocks":0,"nodes":0},"seen":0,"noVisitors":true,"brief":true}`: told{
 			answer: answer{NoVisitors: true},
 		},
 	} {
@@ -39,7 +38,7 @@ func TestOnlyTheUsualIsBrief(t *testing.T) {
 
 // TestBriefRenewalsAreJudgedLikeOthers: by whose lease they are, and whether that node counts as lost.
 func TestBriefRenewalsAreJudgedLikeOthers(t *testing.T) {
-	l := newLeader(t, Service)
+	l := newLeader(t)
 	to := l.leaderConn()
 	defer to.close()
 	for _, lost := range []bool{false, false, true, false} {
@@ -51,38 +50,6 @@ func TestBriefRenewalsAreJudgedLikeOthers(t *testing.T) {
 	}
 	if _, err := to.renew(t.Context(), "leader", request{Node: "another", Now: time.Now()}); err == nil {
 		t.Error("another's lease was renewed")
-	}
-}
-
-// TestOlderPeersGetJSON, as askers and as leaders, also where a newer leader has been before.
-func TestOlderPeersGetJSON(t *testing.T) {
-	l := newLeader(t, Service)
-	to := l.leaderConn()
-	defer to.close()
-	asked := request{Node: "one", Now: time.Now(), Seen: 41}
-	if _, err := to.renew(t.Context(), "leader", asked); err != nil {
-		t.Fatal(err)
-	}
-	if err := json.NewEncoder(to.conn).Encode(asked); err != nil {
-		t.Fatal(err)
-	}
-	var got answer
-	if err := json.NewDecoder(to.conn).Decode(&got); err != nil || got.Seen != 42 {
-		t.Errorf("an older peer reads %+v: %v", got, err)
-	}
-	to.hangUp()
-	near, older := net.Pipe()
-	to.conn, to.answers = near, bufio.NewReader(near)
-	go func() {
-		defer older.Close()
-		for lines := bufio.NewScanner(older); lines.Scan() && json.Unmarshal(lines.Bytes(), &request{}) == nil; {
-			_ = json.NewEncoder(older).Encode(answer{Seen: 7}) // the asker says if it got nothing
-		}
-	}()
-	for range 3 {
-		if got, err := to.ask(t.Context(), asked); err != nil || got.Seen != 7 {
-			t.Fatalf("an older leader has answered %+v: %v", got, err)
-		}
 	}
 }
 
@@ -114,7 +81,7 @@ func readsBack[T any](t *testing.T, line []byte, parse func([]byte) (T, error), 
 
 // TestRenewalSaysWhetherVisitorsGoElsewhere: a node with a hung disk has no other way to learn that.
 func TestRenewalSaysWhetherVisitorsGoElsewhere(t *testing.T) {
-	l := newLeader(t, Service)
+	l := newLeader(t)
 	to := l.leaderConn()
 	defer to.close()
 	var elsewhere bool

@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"shoal/internal/rules/nodehealth"
-	"shoal/peer/transport"
-	"shoal/peer/transport/noderpc"
 )
 
 // Service carries only renewals: one line per request and response, in turn, on a connection that stays open. Every node calls the meta leader
@@ -36,16 +34,13 @@ var errSlow = errors.New("the peer is slow to respond")
 type leaderConn struct {
 	link    Link
 	longest int // limit of a response, if it is more than longestLine
-	// older renews over HTTP with a peer of version 0.1, which lacks [Service]. without is the ID of such a peer.
-	older   *noderpc.Conn
-	without string
 
 	peer     string
 	dialing  *dialing // nil unless a dial is in progress
 	conn     net.Conn // nil while disconnected
 	answers  *bufio.Reader
 	owed     int       // responses that are outstanding
-	brief    bool      // the leader has offered brief lines
+	brief    bool      // the leader has responded on this connection, so it has a health record to repeat
 	briefing *Briefing // from a late response; kept because the leader does not repeat it
 	// health is the record of the last request on this connection.
 	health *nodehealth.Report
@@ -62,9 +57,6 @@ type dialing struct {
 }
 
 func (l *leaderConn) close() {
-	if l.older != nil {
-		l.older.Close()
-	}
 	if d := l.dialing; d != nil {
 		d.cancel()
 		<-d.done
@@ -90,14 +82,7 @@ func (l *leaderConn) renew(ctx context.Context, leader string, asked request) (a
 	}
 	l.peer = leader
 	l.relayedTo = ""
-	if l.without == leader {
-		return l.renewOlder(ctx, asked)
-	}
 	got, err := l.askAgain(ctx, asked)
-	if errors.Is(err, transport.ErrNoService) {
-		l.without = leader
-		return l.renewOlder(ctx, asked)
-	}
 	l.relayedTo = got.Leader
 	return got.answer, cmp.Or(err, got.err())
 }
@@ -116,13 +101,6 @@ func (l *leaderConn) askAgain(ctx context.Context, asked request) (told, error) 
 func hasTime(ctx context.Context) bool {
 	deadline, _ := ctx.Deadline()
 	return ctx.Err() == nil && time.Now().Before(deadline)
-}
-
-func (l *leaderConn) renewOlder(ctx context.Context, asked request) (got answer, err error) {
-	if err = l.older.Post(ctx, l.peer, renewPath, asked, &got); err != nil {
-		l.without = "" // the peer may have been upgraded
-	}
-	return got, err
 }
 
 // connect waits for a connection. It starts a dial unless one is in progress.
@@ -178,7 +156,7 @@ func (l *leaderConn) ask(ctx context.Context, asked request) (got told, err erro
 		}
 		if err == nil {
 			got, err = parseTold(text)
-			l.brief = got.Brief
+			l.brief = true
 			l.briefing = cmp.Or(got.Cluster, l.briefing)
 		}
 	}

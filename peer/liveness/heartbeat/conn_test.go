@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
-	"net/http"
 	"os"
 	"strings"
 	"sync"
@@ -19,15 +17,14 @@ import (
 	"shoal/internal/testkit/polling"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/transport"
-	"shoal/peer/transport/noderpc"
 )
 
 // leader is a peer that leads the meta shard, on the loopback, as the link shows it to others.
 type leader struct {
-	server   *Server
-	services map[string]string // their addresses
-	dials    atomic.Int64
-	leads    atomic.Bool
+	server  *Server
+	address string
+	dials   atomic.Int64
+	leads   atomic.Bool
 	// While slow is locked, handshakes and answers wait. cut says that nothing reaches the leader's host.
 	slow sync.RWMutex
 	cut  atomic.Bool
@@ -73,9 +70,9 @@ func (l *leader) Exchange(seen store.Revision) store.Revision {
 	return seen + 1
 }
 
-func newLeader(t *testing.T, services ...string) *leader {
+func newLeader(t *testing.T) *leader {
 	t.Helper()
-	l := &leader{services: map[string]string{}}
+	l := &leader{}
 	l.leads.Store(true)
 	l.server = &Server{
 		Table: NewTable(clock.New(nil)), Peer: l,
@@ -83,27 +80,17 @@ func newLeader(t *testing.T, services ...string) *leader {
 	l.server.Table.Judge(always{}, map[string]bool{}, 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
-	for _, service := range services {
-		listener, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.address = listener.Addr().String()
+	go func() {
+		if err := l.server.Serve(ctx, provenListener{listener}); err != nil {
+			t.Error(err)
 		}
-		l.services[service] = listener.Addr().String()
-		go l.serve(ctx, t, service, provenListener{listener})
-	}
+	}()
 	return l
-}
-
-func (l *leader) serve(ctx context.Context, t *testing.T, service string, listener net.Listener) {
-	serve := func() error { return l.server.Serve(ctx, listener) }
-	if service == noderpc.Service {
-		mux := http.NewServeMux()
-		l.server.Handle(mux)
-		serve = func() error { return transport.Serve(ctx, listener, mux, slog.New(slog.DiscardHandler)) }
-	}
-	if err := serve(); err != nil {
-		t.Error(err)
-	}
 }
 
 // DialWithin implements Link.
@@ -121,11 +108,10 @@ func (l *leader) DialWithin(ctx context.Context, peer, service string, _ time.Du
 
 func (l *leader) Dial(ctx context.Context, _, service string) (net.Conn, error) {
 	l.dials.Add(1)
-	address, offered := l.services[service]
-	if !offered {
+	if service != Service {
 		return nil, fmt.Errorf("dial %s: %w", service, transport.ErrNoService)
 	}
-	return new(net.Dialer).DialContext(ctx, "tcp", address)
+	return new(net.Dialer).DialContext(ctx, "tcp", l.address)
 }
 
 func (l *leader) ask(t *testing.T, to *leaderConn, node string) (answer, error) {
@@ -135,13 +121,11 @@ func (l *leader) ask(t *testing.T, to *leaderConn, node string) (answer, error) 
 	return to.renew(ctx, "leader", request{Node: node, Now: time.Now(), Seen: 41, Quarantined: []uint64{3}})
 }
 
-func (l *leader) leaderConn() *leaderConn {
-	return &leaderConn{link: l, older: noderpc.NewClient(l.Dial).Conn()}
-}
+func (l *leader) leaderConn() *leaderConn { return &leaderConn{link: l} }
 
 // TestALeaseTakesOneConnection: a peer renews for as long as it runs, so its requests must share a connection. A refusal does not close it.
 func TestALeaseTakesOneConnection(t *testing.T) {
-	l := newLeader(t, Service)
+	l := newLeader(t)
 	to := l.leaderConn()
 	defer to.close()
 	for range 20 {
@@ -166,7 +150,7 @@ func TestALeaseTakesOneConnection(t *testing.T) {
 
 // TestABrokenConnectionIsReplaced: what the leader's host has closed meanwhile costs no renewal.
 func TestABrokenConnectionIsReplaced(t *testing.T) {
-	l := newLeader(t, Service)
+	l := newLeader(t)
 	to := l.leaderConn()
 	defer to.close()
 	for range 3 {
@@ -184,7 +168,7 @@ func TestABrokenConnectionIsReplaced(t *testing.T) {
 
 // TestASlowLeaderIsSparedHandshakes, and its late answers renew nothing. One whose host is cut off is dialed again.
 func TestASlowLeaderIsSparedHandshakes(t *testing.T) {
-	l := newLeader(t, Service)
+	l := newLeader(t)
 	to := l.leaderConn()
 	defer to.close()
 	late := func(times int, wantDials int64) {
@@ -214,7 +198,7 @@ func TestASlowLeaderIsSparedHandshakes(t *testing.T) {
 
 // After a cut, the dial of the renewal before has run out of its time. That takes nothing from this one's.
 func TestADialThatFailedCostsNoFurtherRenewal(t *testing.T) {
-	l := newLeader(t, Service)
+	l := newLeader(t)
 	to := l.leaderConn()
 	defer to.close()
 	to.peer, to.dialing = "leader", &dialing{cancel: func() {}, done: make(chan struct{}), err: os.ErrDeadlineExceeded}
@@ -224,35 +208,9 @@ func TestADialThatFailedCostsNoFurtherRenewal(t *testing.T) {
 	}
 }
 
-// TestALeaderOfTheReleaseIsAskedByHTTP, which it knows, until it is of a newer version.
-func TestALeaderOfTheReleaseIsAskedByHTTP(t *testing.T) {
-	l := newLeader(t, noderpc.Service)
-	to := l.leaderConn()
-	defer to.close()
-	for range 5 {
-		if got, err := l.ask(t, to, "one"); err != nil || got.Seen != 42 {
-			t.Fatalf("%+v, %v", got, err)
-		}
-	}
-	if n := l.dials.Load(); n != 2 {
-		t.Errorf("%d connections, want one in vain and one that stays", n)
-	}
-	upgraded := newLeader(t, Service)
-	l.services = upgraded.services
-	to.older.Close()
-	for try := range 2 {
-		if _, err := l.ask(t, to, "one"); try == 1 && err != nil {
-			t.Errorf("after an upgrade: %v", err)
-		}
-	}
-	if len(upgraded.server.Table.Times()) != 1 {
-		t.Error("the upgraded leader was not asked")
-	}
-}
-
 // TestNonsenseEndsTheConnection, and nothing else.
 func TestNonsenseEndsTheConnection(t *testing.T) {
-	l := newLeader(t, Service)
+	l := newLeader(t)
 	for _, nonsense := range []string{"[\n", "GET / HTTP/1.1\r\n\r\n", strings.Repeat("x", 2*longestLine), `{"node":7}` + "\n"} {
 		conn, err := l.Dial(t.Context(), "leader", Service)
 		if err != nil {
@@ -275,7 +233,7 @@ func TestNonsenseEndsTheConnection(t *testing.T) {
 }
 
 func TestHealthRecordIsSentOnlyWhenItChanges(t *testing.T) {
-	l := newLeader(t, Service)
+	l := newLeader(t)
 	to := l.leaderConn()
 	defer to.close()
 	renew := func(record *nodehealth.Report) (nodehealth.Report, bool) {
@@ -288,7 +246,7 @@ func TestHealthRecordIsSentOnlyWhenItChanges(t *testing.T) {
 	}
 	slow := &nodehealth.Report{Symptoms: map[nodehealth.Cause]nodehealth.Level{nodehealth.DiskSlow: nodehealth.Serious}}
 	healthy := &nodehealth.Report{}
-	for i, record := range []*nodehealth.Report{nil, nil, slow, slow, healthy, healthy} { // a node of 0.5 sends none
+	for i, record := range []*nodehealth.Report{nil, nil, slow, slow, healthy, healthy} { // a witness sends none
 		if got, known := renew(record); known != (record != nil) || known && !got.Equal(*record) {
 			t.Errorf("renewal %d: the leader has %+v, %t; want %+v", i, got, known, record)
 		}

@@ -22,7 +22,7 @@ func (r *Renewer) report() *nodehealth.Report {
 	return r.Health()
 }
 
-// noteReport records the health record of a renewal. A node of 0.5 sends none.
+// noteReport records the health record of a renewal. A witness sends none.
 func (t *Table) noteReport(node string, report *nodehealth.Report) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

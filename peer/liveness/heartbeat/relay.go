@@ -26,7 +26,7 @@ const maxRelayed = 32
 // the leader.
 func (s *Server) redirect(ctx context.Context, in request, guest bool) told {
 	leader := s.Peer.MetaLeader()
-	refused := told{Brief: true, Refused: errNotMetaLeader.Error(), Leader: leader}
+	refused := told{Refused: errNotMetaLeader.Error(), Leader: leader}
 	if leader == "" || leader != in.RelayTo {
 		return refused
 	}
@@ -39,7 +39,7 @@ func (s *Server) redirect(ctx context.Context, in request, guest bool) told {
 	if guest {
 		in = request{Node: in.Node, Health: in.Health}
 	}
-	out := told{Brief: true, Leader: leader}
+	out := told{Leader: leader}
 	if err := s.Calls.Post(ctx, leader, relayedPath, relayed{request: in, Guest: guest}, &out.answer); err != nil {
 		return refused
 	}

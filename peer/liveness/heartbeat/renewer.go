@@ -15,7 +15,6 @@ import (
 	"shoal/internal/sysmon"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/liveness/lease"
-	"shoal/peer/transport/noderpc"
 )
 
 // Node is the local node, whose singleton pods depend on the lease.
@@ -60,9 +59,8 @@ type Voucher interface {
 // Renewer keeps the lease of this peer's node.
 type Renewer struct {
 	Store Store
-	// Link connects to the leader. Calls is the fallback for a leader of version 0.1, which lacks [Service].
+	// Link connects to the leader.
 	Link   Link
-	Calls  *noderpc.Client
 	PeerID string
 	Name   string // of the node
 	Table  *Table // used while this peer leads the meta shard
@@ -79,7 +77,7 @@ type Renewer struct {
 	Voucher Voucher
 
 	routes routes      // of a full peer
-	guest  *guestLease // in place of Store, Link, Calls and Table
+	guest  *guestLease // in place of Store, Link and Table
 
 	renewed      time.Time // when the last successful renewal was requested, or Run began
 	fenced       bool
@@ -95,7 +93,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 	r.renewed = time.Now()
 	r.beginUnfencing(ctx)
 	defer func() { r.endUnfencing() }()
-	r.routes.open(r.Link, r.Calls)
+	r.routes.open(r.Link)
 	defer r.routes.close()
 	if r.guest != nil {
 		defer r.guest.keepOnly(nil)

@@ -13,14 +13,12 @@ import (
 	"shoal/internal/rules/deadlines"
 	"shoal/internal/sleep"
 	"shoal/peer/liveness/lease"
-	"shoal/peer/transport/noderpc"
 )
 
 // routes are a full peer's two routes to the meta leader: direct, and through another voter. The second route helps when only the path to
 // the leader is down, and when this peer's replica is stalled and still reports a deposed leader.
 type routes struct {
-	link  Link
-	calls *noderpc.Client
+	link Link
 	// conns are by peer. They stay open until direct renewals have succeeded for keepRoutesFor: while there is no leader, every node asks the
 	// voters in turn, and a TLS handshake for each request would keep the voters from electing one.
 	conns  map[string]*leaderConn
@@ -34,16 +32,15 @@ type routes struct {
 
 const keepRoutesFor = 30 * time.Second
 
-func (r *routes) open(link Link, calls *noderpc.Client) {
+func (r *routes) open(link Link) {
 	r.link = link
-	r.calls = calls
 	r.conns = map[string]*leaderConn{}
 }
 
 // conn returns the connection to a peer, which dials at its first renewal.
 func (r *routes) conn(peer string) *leaderConn {
 	if r.conns[peer] == nil {
-		r.conns[peer] = &leaderConn{link: r.link, older: r.calls.Conn()}
+		r.conns[peer] = &leaderConn{link: r.link}
 	}
 	return r.conns[peer]
 }

@@ -15,7 +15,6 @@ import (
 	"shoal/consensus/store"
 	"shoal/internal/rules/deadlines"
 	"shoal/peer/liveness/clock"
-	"shoal/peer/transport/noderpc"
 )
 
 // always is an authority that never expires.
@@ -109,7 +108,7 @@ func (c *trio) renewer(node Node) *Renewer {
 	}
 	own := c.servers["a"].Table
 	return &Renewer{
-		Store: trioPeer{c, "a"}, Link: c, Calls: noderpc.NewClient(nil), PeerID: "a", Name: "one", Table: own, Clock: own.clock, Node: node,
+		Store: trioPeer{c, "a"}, Link: c, PeerID: "a", Name: "one", Table: own, Clock: own.clock, Node: node,
 		Log: slog.New(slog.DiscardHandler),
 	}
 }
@@ -173,7 +172,7 @@ func TestRenewalReachesALeaderElectedDuringItsTimeout(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := &trio{leader: "b", believed: map[string]string{"a": "b", "b": "b", "c": "b"}}
 			r := c.renewer(NoNode{})
-			r.routes.open(silentLeader{c}, r.Calls)
+			r.routes.open(silentLeader{c})
 			defer r.routes.close()
 			time.AfterFunc(deadlines.RenewTimeout/2, func() {
 				c.mu.Lock()

@@ -11,13 +11,11 @@ import (
 	"shoal/consensus/store"
 	"shoal/internal/rules/nodehealth"
 	"shoal/peer/liveness/lease"
-	"shoal/peer/transport"
 	"shoal/peer/transport/noderpc"
 )
 
 // Paths of the service noderpc.Service.
 const (
-	renewPath   = "/lease"
 	relayedPath = "/lease/relayed"
 	timesPath   = "/lease/all"
 )
@@ -32,7 +30,7 @@ type request struct {
 	Quarantined []uint64 `json:"quarantined,omitempty"`
 	// RelayTo is a peer that the caller cannot reach. If that peer leads, the receiver relays the renewal to it.
 	RelayTo string `json:"relayTo,omitempty"`
-	// Health is the node's health record; nil from a witness, and from a node of 0.5.
+	// Health is the node's health record; nil from a witness.
 	Health *nodehealth.Report `json:"health,omitempty"`
 }
 
@@ -96,12 +94,8 @@ type Peer interface {
 	Exchange(seen store.Revision) store.Revision
 }
 
-// Handle serves the table to a [Reader], relayed renewals, and the renewals of peers of 0.1, which do not know [Service].
+// Handle serves the table to a [Reader], and relayed renewals.
 func (s *Server) Handle(mux *http.ServeMux) {
-	mux.Handle("POST "+renewPath, noderpc.Handler(func(r *http.Request, in request) (answer, error) {
-		out := s.take(r.Context(), transport.Caller(r), in)
-		return out.answer, out.err()
-	}))
 	mux.Handle("POST "+relayedPath, noderpc.Handler(s.takeRelayed))
 	mux.Handle("POST "+timesPath, noderpc.Handler(func(*http.Request, struct{}) (map[string]time.Time, error) {
 		if !s.Peer.LeadsMeta() {
@@ -114,7 +108,7 @@ func (s *Server) Handle(mux *http.ServeMux) {
 // take responds to the renewal of a full peer.
 func (s *Server) take(ctx context.Context, peerID string, in request) told {
 	if in.Node == "" || in.Node != s.Peer.NodeOf(peerID) {
-		return told{Brief: true, Refused: "a peer renews only its own node's lease"}
+		return told{Refused: "a peer renews only its own node's lease"}
 	}
 	if !s.Peer.LeadsMeta() {
 		return s.redirect(ctx, in, false)
@@ -145,9 +139,9 @@ func (s *Server) grant(in request, guest bool) (out answer, err error) {
 
 func toldOf(response answer, err error) told {
 	if err != nil {
-		return told{Brief: true, Refused: err.Error()}
+		return told{Refused: err.Error()}
 	}
-	return told{Brief: true, answer: response}
+	return told{answer: response}
 }
 
 // guestConn is *transport.Conn.
@@ -159,7 +153,7 @@ type guestConn interface {
 // takeGuest responds to the renewal of a guest. briefed is the last briefing on this connection: repeating it would make every response JSON.
 func (s *Server) takeGuest(ctx context.Context, peerID string, in request, briefed *Briefing) told {
 	if in.Node == "" || in.Node != s.Guests.GuestNode(peerID) {
-		return told{Brief: true, Refused: "a guest renews only its own node's lease"}
+		return told{Refused: "a guest renews only its own node's lease"}
 	}
 	briefing := s.Guests.Briefing(ctx)
 	var out told

@@ -1,15 +1,11 @@
 package heartbeat
 
 import (
-	"net/http"
-	"net/http/httptest"
-	"strings"
 	"testing"
 	"time"
 
 	"shoal/consensus/store"
 	"shoal/peer/liveness/clock"
-	"shoal/peer/transport"
 )
 
 // FuzzRenewals answers what other peers may send as a renewal. Whatever it is, nothing panics, and a peer renews no lease but its own.
@@ -30,13 +26,12 @@ func FuzzRenewals(f *testing.F) {
 		peer := &leader{}
 		peer.leads.Store(true)
 		server := &Server{Table: table, Peer: peer}
-		mux := http.NewServeMux()
-		server.Handle(mux)
-		r := httptest.NewRequest(http.MethodPost, renewPath, strings.NewReader(body))
-		w := httptest.NewRecorder()
-		mux.ServeHTTP(w, r.WithContext(transport.WithCaller(r.Context(), "peer of mine")))
-		if w.Code != http.StatusOK && w.Code != http.StatusBadRequest && w.Code != http.StatusServiceUnavailable {
-			t.Fatalf("%d: %s", w.Code, w.Body)
+		asked, err := parseRequest([]byte(body))
+		if err != nil {
+			return
+		}
+		if out := server.take(t.Context(), "peer of mine", asked); out.Refused == "" && asked.Node != "mine" {
+			t.Fatalf("the renewal of %q was granted", asked.Node)
 		}
 		for node := range table.Times() {
 			if node != "mine" && node != "third" {

@@ -20,13 +20,12 @@ const GuestService = "shoal/guest"
 // maxMessage bounds the size of a request or a response.
 const maxMessage = 8 << 20
 
-// ErrUnknownCall means that the peer's version does not support the request.
-var ErrUnknownCall = errors.New("the peer is an older version that does not support this request")
+// ErrUnknownCall means that the peer does not serve the path: it is a witness, or runs a version before the one that added the path.
+var ErrUnknownCall = errors.New("the peer does not serve this request: it is a witness, or runs an older version")
 
 // Client calls the nodes of other peers over persistent connections.
 type Client struct {
 	http *http.Client
-	dial func(ctx context.Context, peerID string) (net.Conn, error)
 }
 
 // NewClient returns a client. dial connects to a service of the peer with an ID.
@@ -40,14 +39,13 @@ func NewGuestClient(dial func(ctx context.Context, peerID, service string) (net.
 }
 
 func newClient(dial func(ctx context.Context, peerID, service string) (net.Conn, error), service string) *Client {
-	toNode := func(ctx context.Context, peerID string) (net.Conn, error) { return dial(ctx, peerID, service) }
-	return &Client{dial: toNode, http: &http.Client{Transport: &http.Transport{
+	return &Client{http: &http.Client{Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			peerID, _, err := net.SplitHostPort(address) // the host of a URL is a peer ID
 			if err != nil {
 				return nil, err
 			}
-			return toNode(ctx, peerID)
+			return dial(ctx, peerID, service)
 		},
 		MaxIdleConnsPerHost: 4,
 		IdleConnTimeout:     time.Minute,

@@ -15,7 +15,7 @@ func QuarantinedHandler(own func() map[uint64]string) http.HandlerFunc {
 }
 
 // Quarantined asks the given peers concurrently for their quarantined replicas, and returns the reasons by shard and peer. It omits a peer that does
-// not respond before ctx is canceled, or whose version does not support the request.
+// not respond before ctx is canceled.
 func (c *Client) Quarantined(ctx context.Context, peers []string) map[uint64]map[string]string {
 	found := map[uint64]map[string]string{}
 	var mu sync.Mutex
