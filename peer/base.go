@@ -132,7 +132,7 @@ func (b *base) tags() membership.Tags {
 	return membership.Tags{
 		Zone: b.Config.Zone, Version: b.Config.Version, WireGuardPort: wireGuardPort, WireGuardKey: b.Self.WireGuard.Public().String(),
 		Witness: b.Config.Witness, Announces: !b.Config.Witness && !b.Config.BehindNAT &&
-			!b.Config.Machine.Simulated(), MTU: uint16(b.AnnouncedMTU()),
+			!b.Config.Machine.Simulated(), MTU: uint16(b.LinkMTU()),
 		Registry: !b.Config.Witness && !b.Config.Machine.Simulated(),
 		Distance: membership.Nearby,
 		Level:    protocol.Current,

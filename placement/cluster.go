@@ -13,8 +13,6 @@
 package placement
 
 import (
-	"time"
-
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -109,8 +107,6 @@ type View struct {
 	dirty    map[Ref]struct{}
 	failures map[types.UID]failure // by controller
 	scales   map[types.UID]Scale   // of custom resources that have pods
-	// rescheduled holds the time of each CronJob's last schedule change; see noteSchedule.
-	rescheduled map[types.UID]time.Time
 }
 
 // NewView returns an empty view.
@@ -140,7 +136,6 @@ func NewView() *View {
 		dirty:        map[Ref]struct{}{},
 		failures:     map[types.UID]failure{},
 		scales:       map[types.UID]Scale{},
-		rescheduled:  map[types.UID]time.Time{},
 	}
 }
 
@@ -179,7 +174,6 @@ func (v *View) Delete(obj Object) bool {
 		}
 		if old != nil {
 			delete(v.failures, old.GetUID())
-			delete(v.rescheduled, old.GetUID())
 			v.touch(old)
 		}
 	}
@@ -237,7 +231,6 @@ func (v *View) put(obj Object) bool {
 	case *batchv1.Job:
 		v.Jobs.put(o)
 	case *batchv1.CronJob:
-		v.noteSchedule(o)
 		v.CronJobs.put(o)
 	case *appsv1.ControllerRevision:
 		v.Revisions.put(o)

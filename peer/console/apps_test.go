@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"io"
 	"net/netip"
 	"slices"
 	"strings"
@@ -16,7 +17,6 @@ import (
 	"shoal/peer/diagnose"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
-	"shoal/peer/transport/noderpc"
 	"shoal/peer/wire/adminapi"
 	"shoal/peer/wire/backupplan"
 	"shoal/runtime/stats"
@@ -50,7 +50,7 @@ func TestDescribeBackup(t *testing.T) {
 	}
 }
 
-// mixedNodes has a node "old" of version 0.3, and a node "hung" that never responds.
+// mixedNodes has a node "failing" that responds with errors, and a node "hung" that never responds.
 type mixedNodes struct{ asked chan string }
 
 func (mixedNodes) Usage(context.Context, []string) map[string]stats.Use { return nil }
@@ -63,8 +63,8 @@ func (mixedNodes) VolumeUsage(context.Context, string, []string) (map[string]int
 }
 
 func (mixedNodes) RoundTrip(_ context.Context, from, _ string) (time.Duration, error) {
-	if from == "old" {
-		return 0, noderpc.ErrUnknownCall
+	if from == "failing" {
+		return 0, io.ErrUnexpectedEOF
 	}
 	return 21 * time.Millisecond, nil
 }
@@ -72,7 +72,7 @@ func (mixedNodes) RoundTrip(_ context.Context, from, _ string) (time.Duration, e
 func TestNotesHaveTheRoundTripIfItIsKnown(t *testing.T) {
 	q := &question{Console: &Console{}, ctx: t.Context()}
 	q.Nodes = mixedNodes{}
-	separations := []diagnose.Separation{{Nodes: []string{"new", "old"}}, {Nodes: []string{"old"}}}
+	separations := []diagnose.Separation{{Nodes: []string{"new", "failing"}}, {Nodes: []string{"failing"}}}
 	notes := q.notesOn(separations, false)
 	if !strings.HasSuffix(notes[0], "a round trip of 21 ms.") || !strings.HasSuffix(notes[1], "crosses the network.") {
 		t.Errorf("the notes are %q", notes)
@@ -91,13 +91,13 @@ func (mixedNodes) GatewayRequests(context.Context, string, []string) ([]traffic.
 }
 
 func (mixedNodes) GatewayErrors(context.Context, string) ([]traffic.ServerErrors, error) {
-	return nil, noderpc.ErrUnknownCall
+	return nil, io.ErrUnexpectedEOF
 }
 
 func (n mixedNodes) GatewayFailures(ctx context.Context, node string) ([]traffic.Failure, error) {
 	switch n.asked <- node; node {
-	case "old":
-		return nil, noderpc.ErrUnknownCall
+	case "failing":
+		return nil, io.ErrUnexpectedEOF
 	case "hung":
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -105,11 +105,11 @@ func (n mixedNodes) GatewayFailures(ctx context.Context, node string) ([]traffic
 	return []traffic.Failure{{Backend: "shop/web:80"}}, nil
 }
 
-func TestObserveBackendsBesideOlderPeers(t *testing.T) {
+func TestObserveBackendsNamesTheNodesWithoutAReport(t *testing.T) {
 	nodes := mixedNodes{make(chan string, 10)}
 	c := New(t.Context(), Config{Nodes: nodes})
 	objects := map[string]feed.Object{feed.Nodes + "guest": &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "guest"}}}
-	for _, name := range []string{"new", "old", "hung"} {
+	for _, name := range []string{"new", "failing", "hung"} {
 		serves := map[string]string{records.GatewayPortsAnnotation: "80"}
 		objects[feed.Nodes+name] = &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: serves}}
 	}
@@ -119,12 +119,12 @@ func TestObserveBackendsBesideOlderPeers(t *testing.T) {
 	}
 	objects[feed.Ingresses+"shop/web"] = &networkingv1.Ingress{}
 	got := c.observeBackends(diagnose.NewSnapshot(objects, time.Now(), false))
-	if len(got.Failures) != 1 || got.Failures[0].Node != "new" || !slices.Equal(got.Unreported, []string{"hung", "old"}) {
+	if len(got.Failures) != 1 || got.Failures[0].Node != "new" || !slices.Equal(got.Unreported, []string{"failing", "hung"}) {
 		t.Errorf("%+v", got)
 	}
 	delete(objects, feed.Nodes+"hung")
 	c.backends.expire()
-	if got := c.observeBackends(diagnose.NewSnapshot(objects, time.Now(), false)); !slices.Equal(got.Unreported, []string{"old"}) {
+	if got := c.observeBackends(diagnose.NewSnapshot(objects, time.Now(), false)); !slices.Equal(got.Unreported, []string{"failing"}) {
 		t.Errorf("an expired report was used: %+v", got)
 	}
 }

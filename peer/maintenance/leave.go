@@ -92,7 +92,7 @@ func (d Departure) handOver(ctx context.Context, accept []departure.Reason, prog
 				serving.Registry.Resume()
 			}
 		}()
-		if err := d.handOverData(ctx, serving, r, progress); err != nil {
+		if err := d.handOverData(ctx, serving, progress); err != nil {
 			return fmt.Errorf("%w; the peer stays in the cluster", err)
 		}
 		return votesAndFinish(ctx)
@@ -100,7 +100,7 @@ func (d Departure) handOver(ctx context.Context, accept []departure.Reason, prog
 }
 
 // handOverData has no timeout for copying, as long as that makes progress.
-func (d Departure) handOverData(ctx context.Context, serving *Serving, r *removal, progress func(string)) error {
+func (d Departure) handOverData(ctx context.Context, serving *Serving, progress func(string)) error {
 	if serving.Registry != nil {
 		if err := serving.Registry.HandOver(ctx, progress); err != nil {
 			return fmt.Errorf("the registry's blobs could not be handed over: %w", err)
@@ -114,14 +114,6 @@ func (d Departure) handOverData(ctx context.Context, serving *Serving, r *remova
 	hosted := func(v *replvol.Record) bool { return v.On(d.Self.ID) != nil }
 	if serving.Volumes.CheckKnown() != nil || !slices.ContainsFunc(serving.Volumes.All(), hosted) {
 		return nil
-	}
-	// A meta leader of 0.4 moves volume replicas only for the mark that also moves the votes.
-	mixed, err := d.Records.MixedVersions(ctx)
-	if err == nil && mixed {
-		err = r.releaseVotes(ctx)
-	}
-	if err != nil {
-		return err
 	}
 	return d.handOverVolumes(ctx, serving, progress)
 }

@@ -170,14 +170,12 @@ func (g *guestStatus) register(ctx context.Context, feeder Feeder, stored, want 
 	if mtu := g.mtu.Load(); mtu > 0 {
 		metav1.SetMetaDataAnnotation(&send.ObjectMeta, records.MTUAnnotation, strconv.Itoa(int(mtu)))
 	}
-	topics := g.problemTopics(stored)
-	if topics != "" {
+	if topics := g.problemTopics(stored); topics != "" {
 		metav1.SetMetaDataAnnotation(&send.ObjectMeta, records.ProblemsAnnotation, topics)
 	}
 	last := g.registered
 	if last != nil && stored != nil && stored.UID == last.UID && apiequality.Semantic.DeepEqual(send, g.sent) &&
-		maps.Equal(stored.Labels, last.Labels) && maps.Equal(stored.Annotations, last.Annotations) &&
-		stored.Annotations[records.ProblemsAnnotation] == topics { // a feeder of 0.6 ignores them, and the next one may not
+		maps.Equal(stored.Labels, last.Labels) && maps.Equal(stored.Annotations, last.Annotations) {
 		return stored, nil
 	}
 	registered := new(corev1.Node)

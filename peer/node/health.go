@@ -164,7 +164,8 @@ func (n *Node) monitorHealth(ctx context.Context) error {
 // Health returns the monitor of the node's health record.
 func (n *Node) Health() *probes.Monitor { return n.status.health }
 
-// unfencedWithin is how long a node that has recovered waits for the meta leader to end its fencing. A meta leader of 0.5 never does.
+// unfencedWithin is how long a node that has recovered waits for the meta leader to end its fencing. The limit is a safety net: without it, a
+// taint that no leader lifts would keep a healthy node out for ever.
 const unfencedWithin = 30 * time.Second
 
 // staysFenced reports whether a lost node must not report itself ready. While the taint lasts, the meta leader withholds the lease, and would

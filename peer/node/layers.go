@@ -43,7 +43,8 @@ type layers struct {
 
 	mu   sync.Mutex
 	held map[string]*holders
-	old  map[string]bool // peers that do not support these requests
+	// without are the peers that share no layers, such as witnesses.
+	without map[string]bool
 }
 
 // holders are the peers that have a layer or are fetching it, in order of arrival.
@@ -81,19 +82,19 @@ func byDigest(peers []string, digest string) []string {
 func (l *layers) others(digest string) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return byDigest(slices.DeleteFunc(slices.Clone(l.members.Alive()), func(peer string) bool { return l.old[peer] }), digest)
+	return byDigest(slices.DeleteFunc(slices.Clone(l.members.Alive()), func(peer string) bool { return l.without[peer] }), digest)
 }
 
-// post sends a request to a peer. A peer that does not support it, an older version or a witness, is excluded from later requests.
+// post sends a request to a peer. A peer that does not serve it, such as a witness, is excluded from later requests.
 func (l *layers) post(ctx context.Context, peer, path, digest string, answer any) error {
 	err := l.calls.Post(ctx, peer, path, noderpc.LayerRequest{Digest: digest}, answer)
 	if errors.Is(err, noderpc.ErrUnknownCall) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l.old == nil {
-			l.old = map[string]bool{}
+		if l.without == nil {
+			l.without = map[string]bool{}
 		}
-		l.old[peer] = true
+		l.without[peer] = true
 	}
 	return err
 }

@@ -43,7 +43,7 @@ type street struct {
 	asked sync.Map // peer → *atomic.Int64, questions that reached it
 }
 
-func newStreet(t *testing.T, old int, names ...string) *street {
+func newStreet(t *testing.T, witnesses int, names ...string) *street {
 	t.Helper()
 	s := &street{peers: map[string]*layers{}, has: map[string]*shelf{}}
 	servers := map[string]chan net.Conn{}
@@ -66,7 +66,7 @@ func newStreet(t *testing.T, old int, names ...string) *street {
 		s.peers[name], s.has[name] = one, &shelf{}
 		mux, count := http.NewServeMux(), new(atomic.Int64)
 		s.asked.Store(name, count)
-		if i >= old {
+		if i >= witnesses {
 			layerServer{one, s.has[name]}.handle(mux)
 		}
 		go func() {
@@ -159,11 +159,11 @@ func TestWhatANeighbourHasComesFromIt(t *testing.T) {
 	}
 }
 
-func TestOldPeersAreNotAskedAgain(t *testing.T) {
+func TestWitnessesAreNotAskedAgain(t *testing.T) {
 	all := names(6)
 	s := newStreet(t, 3, all...)
-	young := all[3:]
-	if registry := s.pull(t, young...); len(registry) != 1 {
+	nodes := all[3:]
+	if registry := s.pull(t, nodes...); len(registry) != 1 {
 		t.Errorf("sent to the registry: %v", registry)
 	}
 	questions := func() (sum int64) {
@@ -174,9 +174,9 @@ func TestOldPeersAreNotAskedAgain(t *testing.T) {
 		return sum
 	}
 	before := questions()
-	s.pull(t, young...)
+	s.pull(t, nodes...)
 	if now := questions(); before > 9 || now != before {
-		t.Errorf("peers of an older version were asked %d times, then %d", before, now)
+		t.Errorf("witnesses were asked %d times, then %d", before, now)
 	}
 	alone := newStreet(t, 0, "a")
 	if registry := alone.pull(t, "a"); len(registry) != 1 {

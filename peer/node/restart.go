@@ -62,9 +62,6 @@ func (g guestAnnouncements) MarkRestarting(ctx context.Context, _ string) error 
 func (g guestAnnouncements) RestartRevision(ctx context.Context, _ string) (store.Revision, error) {
 	var announcement noderpc.GuestAnnouncement
 	err := g.Post(ctx, noderpc.GuestAnnouncementPath, struct{}{}, &announcement)
-	if errors.Is(err, noderpc.ErrUnknownCall) {
-		return 0, nil // a feeder of 0.5 has no safe withdrawal, so the announcement expires
-	}
 	return announcement.Revision, err
 }
 

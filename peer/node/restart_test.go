@@ -35,8 +35,7 @@ func TestRestartWithdrawal(t *testing.T) {
 		requests   []any
 		err        error
 	}{
-		"undisturbed":   {duringRead: func(*Node) error { return nil }, requests: []any{noderpc.GuestAnnouncement{Revision: 7}}},
-		"feeder of 0.5": {duringRead: func(*Node) error { return noderpc.ErrUnknownCall }},
+		"undisturbed": {duringRead: func(*Node) error { return nil }, requests: []any{noderpc.GuestAnnouncement{Revision: 7}}},
 		"next restart": {
 			duringRead: func(n *Node) error { return n.AnnounceRestart(context.Background()) },
 			requests:   []any{noderpc.GuestRestarting{Restarting: true}},

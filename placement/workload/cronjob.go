@@ -109,7 +109,7 @@ func (c *cronJob) start() error {
 	}
 	c.plan.RecheckAt(c.nextDue(schedule))
 	// A nightly Job that is moved to noon in the evening must not start at once.
-	if !due.After(cronjobs.Changed(c.seen)) || !due.After(c.view.Rescheduled(c.seen.UID)) {
+	if !due.After(cronjobs.Changed(c.seen)) {
 		due = time.Time{}
 	}
 	name := jobName(c.seen.Name, due)

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"pgregory.net/rapid"
 
+	"shoal/internal/rules/cronjobs"
 	"shoal/placement"
 	"shoal/placement/internal/world"
 )
@@ -249,7 +250,7 @@ func TestANewScheduleBeginsNow(t *testing.T) {
 	w.Now = time.Date(2026, 11, 2, 18, 0, 0, 0, time.UTC)
 	c := w.cron().DeepCopy()
 	c.Spec.Schedule = "0 12 * * *"
-	c.ManagedFields = []metav1.ManagedFieldsEntry{{Time: new(metav1.NewTime(w.Now))}} // as the API does
+	c.Annotations = map[string]string{cronjobs.ChangedAnnotation: cronjobs.FormatMark(w.Now)} // as the API does
 	w.Put(c)
 	if again, want := w.rest(), w.Now.Add(18*time.Hour); w.View.Jobs.Len() != 1 || !again.Equal(want) {
 		t.Errorf("%d jobs, asks again at %s, want the one of midnight and %s", w.View.Jobs.Len(), again, want)

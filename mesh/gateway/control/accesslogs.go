@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,9 +12,6 @@ import (
 
 	"shoal/mesh/gateway/table"
 )
-
-// ErrNoAccessLogs means that the gateway is older than version 0.5.
-var ErrNoAccessLogs = errors.New("the gateway has no access logs")
 
 // openTimeout bounds the wait for the beginning of a stream.
 const openTimeout = 5 * time.Second
@@ -45,7 +41,7 @@ func (c *Client) AccessLogs(ctx context.Context) (*LogStream, error) {
 	stream := &LogStream{in: bufio.NewReader(response.Body), body: response.Body, cancel: cancel}
 	if response.StatusCode != http.StatusOK {
 		stream.Close()
-		return nil, fmt.Errorf("%w: it responded with %s", ErrNoAccessLogs, response.Status)
+		return nil, fmt.Errorf("the gateway's access logs: it responded with %s", response.Status)
 	}
 	return stream, nil
 }

@@ -73,7 +73,7 @@ func (c *Client) LoginFailures(ctx context.Context) (failures []table.LoginFailu
 	return failures, err
 }
 
-// AwaitOverload waits until the gateway has refused connections at its limit, or drains. It is an error for a gateway before version 0.5.
+// AwaitOverload waits until the gateway has refused connections at its limit, or drains.
 func (c *Client) AwaitOverload(ctx context.Context) (overload table.Overload, err error) {
 	response, err := c.ask(ctx, http.MethodPost, "/overload", nil)
 	if err == nil {
@@ -82,7 +82,7 @@ func (c *Client) AwaitOverload(ctx context.Context) (overload table.Overload, er
 	return overload, err
 }
 
-// Failures returns the endpoints that fail. It is an error for a gateway before version 0.4.
+// Failures returns the endpoints that fail.
 func (c *Client) Failures(ctx context.Context) (failures []traffic.Failure, err error) {
 	response, err := c.ask(ctx, http.MethodGet, "/failures", nil)
 	if err == nil {
@@ -91,7 +91,7 @@ func (c *Client) Failures(ctx context.Context) (failures []traffic.Failure, err 
 	return failures, err
 }
 
-// ServerErrors returns the endpoints that respond with errors. It is an error for a gateway before version 0.7.
+// ServerErrors returns the endpoints that respond with errors.
 func (c *Client) ServerErrors(ctx context.Context) (counts []traffic.ServerErrors, err error) {
 	response, err := c.ask(ctx, http.MethodGet, "/server-errors", nil)
 	if err == nil {
@@ -100,7 +100,7 @@ func (c *Client) ServerErrors(ctx context.Context) (counts []traffic.ServerError
 	return counts, err
 }
 
-// Requests returns the last hour of the rules whose names have one of the prefixes. It is an error for a gateway before version 0.4.
+// Requests returns the last hour of the rules whose names have one of the prefixes.
 func (c *Client) Requests(ctx context.Context, prefixes []string) (minutes []traffic.Minute, err error) {
 	response, err := c.ask(ctx, http.MethodGet, "/requests?"+url.Values{"prefix": prefixes}.Encode(), nil)
 	if err == nil {

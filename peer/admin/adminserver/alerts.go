@@ -72,7 +72,7 @@ func (s State) conditions(ctx context.Context) (all []alerts.Condition, silent m
 				theirs = s.own(ctx)
 			} else if member.Status == membership.Alive {
 				err := s.Calls.Post(ctx, member.PeerID, conditionsPath, struct{}{}, &theirs)
-				heard = err == nil || member.Tags.Witness // a witness of 0.6 serves no conditions
+				heard = err == nil
 			}
 			mu.Lock()
 			defer mu.Unlock()

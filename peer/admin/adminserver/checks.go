@@ -62,10 +62,7 @@ func (c Checks) checkMember(ctx context.Context, member membership.Member, check
 	default:
 		err = c.Calls.Post(ctx, member.PeerID, check.path, struct{}{}, &result)
 	}
-	switch {
-	case errors.Is(err, noderpc.ErrUnknownCall):
-		return netreport.Node{Outcome: netreport.Skipped, Detail: "the node runs an older version, which has no check"}
-	case err != nil:
+	if err != nil {
 		return netreport.Node{Outcome: netreport.Failed, Detail: "the check did not run: " + firstLine(err)}
 	}
 	return result

@@ -2,7 +2,6 @@ package adminserver
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -36,8 +35,5 @@ func (p *Peer) PullImages(ctx context.Context, request adminapi.ImagePull) error
 	if member.PeerID == p.Self.ID {
 		return serving.Node.Pull(ctx, pull)
 	}
-	if err := p.Calls.Post(ctx, member.PeerID, noderpc.PullPath, pull, &struct{}{}); !errors.Is(err, noderpc.ErrUnknownCall) {
-		return err
-	}
-	return nil
+	return p.Calls.Post(ctx, member.PeerID, noderpc.PullPath, pull, &struct{}{})
 }

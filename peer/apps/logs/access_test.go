@@ -55,9 +55,5 @@ func TestAccessLogs(t *testing.T) {
 		}
 		c.namespaces[0].UID = "re-created"
 		c.want(c.ask("tenant", "shop", all), "end:false false")
-		c.setHandler("node-01", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { // as version 0.4 does
-			http.Error(w, `the kind "Route" has no logs: use one of Pod, Deployment`, http.StatusBadRequest)
-		}))
-		c.want(c.ask("admin", "shop", all), "to-shop node-01:too-old end:false false")
 	})
 }

@@ -255,7 +255,7 @@ func TestFiftyNodesOfWhichSomeFail(t *testing.T) {
 		c.setHandler("node-48", http.NotFoundHandler())
 		c.setHandler("node-49", nil)
 		c.nodes[47].Guest = true
-		const missing = "node-45:unreachable node-46:cut node-48:too-old node-49:unreachable"
+		const missing = "node-45:unreachable node-46:cut node-48:cut node-49:unreachable"
 		began := time.Now()
 		r := c.ask("admin", "", logapi.Query{Grep: "^13"})
 		c.want(r, "13 130 131 132 133 134 half own "+missing+" end:false false")

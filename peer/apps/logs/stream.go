@@ -23,11 +23,6 @@ const (
 	maxCheckpoint = logapi.MaxQuery / 16
 )
 
-var (
-	errTooOld       = errors.New("its version has no log search")
-	errNoAccessLogs = errors.New("its version has no access logs")
-)
-
 // stream is the response of one node. One goroutine reads it, and one other takes its records.
 type stream struct {
 	Node
@@ -91,14 +86,8 @@ func (st *stream) read(ctx context.Context, nodes http.RoundTripper, path string
 	}
 	defer response.Body.Close()
 	st.responded = true
-	if response.StatusCode == http.StatusNotFound {
-		return errTooOld
-	}
 	if response.StatusCode != http.StatusOK {
 		text, _ := io.ReadAll(io.LimitReader(response.Body, 200)) // the status is enough
-		if response.StatusCode == http.StatusBadRequest && bytes.Contains(text, []byte(logapi.UnknownKind)) {
-			return errNoAccessLogs
-		}
 		return fmt.Errorf("it responded with %s: %s", response.Status, strings.TrimSpace(string(text)))
 	}
 	silence.Reset(logapi.Silence)
@@ -167,9 +156,7 @@ func (st *stream) close() { st.cancel(nil) }
 // failure describes a response that has ended too early.
 func (st *stream) failure() *logapi.Trailer {
 	trailer := &logapi.Trailer{Node: st.Name, State: logapi.Cut, Reason: st.err.Error()}
-	if errors.Is(st.err, errTooOld) || errors.Is(st.err, errNoAccessLogs) {
-		trailer.State = logapi.TooOld
-	} else if !st.responded {
+	if !st.responded {
 		trailer.State = logapi.Unreachable
 	}
 	return trailer

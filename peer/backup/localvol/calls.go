@@ -25,9 +25,6 @@ const (
 	requestHeader = "Shoal-Request"
 )
 
-// ErrOldNode is the error of every call to a peer of version 0.3.
-var ErrOldNode = errors.New("it runs a version that cannot back up or restore local volumes: upgrade it")
-
 // Handle serves full peers.
 func (n *Node) Handle(mux *http.ServeMux) {
 	mux.Handle("POST "+probePath, noderpc.Handler(func(_ *http.Request, p Probe) (Holdings, error) { return n.Probe(p) }))
@@ -78,14 +75,7 @@ func (s Nodes) Probe(ctx context.Context, peerID string, p Probe) (found Holding
 		return s.Own.Probe(p)
 	}
 	err = s.Calls.Post(ctx, peerID, probePath, p, &found)
-	return found, explainOld(err)
-}
-
-func explainOld(err error) error {
-	if errors.Is(err, noderpc.ErrUnknownCall) {
-		return ErrOldNode
-	}
-	return err
+	return found, err
 }
 
 // Receive is [Node.Receive].
@@ -138,9 +128,6 @@ func (s Nodes) post(ctx context.Context, peerID, path, header string, body io.Re
 		return response.Body, nil
 	}
 	defer response.Body.Close()
-	if response.StatusCode == http.StatusNotFound {
-		return nil, ErrOldNode
-	}
 	text, _ := io.ReadAll(io.LimitReader(response.Body, 4096)) // a part of the reason is better than none
 	return nil, errors.New(strings.TrimSpace(string(text)))
 }

@@ -80,7 +80,7 @@ func (u *Uploader) Poll(ctx context.Context, peerID string, o Order) (status Sta
 	ctx, cancel := context.WithTimeout(ctx, 5*pollTime)
 	defer cancel()
 	err = u.Nodes.Calls.Post(ctx, peerID, uploadPath, o, &status)
-	return status, explainOld(err)
+	return status, err
 }
 
 func (u *Uploader) poll(ctx context.Context, o Order) (Status, error) {
@@ -203,8 +203,7 @@ func (o *upload) store(ctx context.Context, place target.Depot, name string, rea
 	})
 }
 
-// states extends the chains of the volumes. They get one time, which is not before their last pass: the results may have waited behind the data,
-// and a node of version 0.4 does not tell their age.
+// states extends the chains of the volumes. They get one time, which is not before their last pass: the results may have waited behind the data.
 func (o *upload) states(text []byte, files [][]backupplan.Stored, began, ended time.Time,
 	self string) (after []backupplan.LocalVolume, err error) {
 	var results []Result

@@ -149,7 +149,7 @@ func (r *run) storeGroup(ctx context.Context, volumes []manifest.Bound) error {
 	for reached := r.Now(); ctx.Err() == nil; {
 		status, err := r.Uploaders.Poll(ctx, uploader, o)
 		switch {
-		case errors.Is(err, localvol.ErrOldNode) || err != nil && r.Now().Sub(reached) > unreachableFor:
+		case err != nil && r.Now().Sub(reached) > unreachableFor:
 			return err
 		case err != nil:
 			_ = sleep.For(ctx, time.Second)

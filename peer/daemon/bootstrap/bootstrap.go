@@ -104,12 +104,6 @@ func (e *Entry) LinkMTU() int {
 	return dataplane.LinkMTU(e.Address)
 }
 
-// AnnouncedMTU returns the link MTU for the first gossip tags. A host that has not read the cluster's IPv6 CIDRs yet assumes dual-stack.
-func (e *Entry) AnnouncedMTU() int {
-	host, known := e.cachedHost()
-	return dataplane.AnnouncedMTU(e.Address, !known || host.SecondPods.IsValid(), e.LinkMTU())
-}
-
 func (e *Entry) found(ctx context.Context) error {
 	if err := e.awaitAddress(ctx); err != nil {
 		return err

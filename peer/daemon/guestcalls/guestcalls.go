@@ -66,11 +66,8 @@ func Call[In, Out any](r *records.Records, handle func(context.Context, pki.Peer
 	})
 }
 
-func (s *Server) restarting(ctx context.Context, caller pki.PeerRecord, in noderpc.GuestRestarting) (struct{}, error) {
-	if in.Restarting {
-		return struct{}{}, s.Records.MarkRestarting(ctx, caller.Name)
-	}
-	return struct{}{}, nil
+func (s *Server) restarting(ctx context.Context, caller pki.PeerRecord, _ noderpc.GuestRestarting) (struct{}, error) {
+	return struct{}{}, s.Records.MarkRestarting(ctx, caller.Name)
 }
 
 func (s *Server) announcement(ctx context.Context, caller pki.PeerRecord, _ struct{}) (noderpc.GuestAnnouncement, error) {

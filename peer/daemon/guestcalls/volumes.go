@@ -108,7 +108,7 @@ func (s *Server) createVolume(ctx context.Context, caller pki.PeerRecord, in nod
 		return none, err
 	}
 	if nodePath != "" && in.Path != localvolume.PathIn(nodePath, name) {
-		return none, fmt.Errorf("guest %s ignores the nodePath of storage class %s: upgrade it to version 0.4", caller.Name, class.Name)
+		return none, fmt.Errorf("the directory of the volume must be in the nodePath of storage class %s", class.Name)
 	}
 	_, err = s.Client.CoreV1().PersistentVolumes().Create(ctx, node.LocalVolume(name, in.Path, caller.Name, claim, class), metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {

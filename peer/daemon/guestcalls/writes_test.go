@@ -239,7 +239,6 @@ func TestGuestWithdrawalNeedsTheRevision(t *testing.T) {
 	}
 	second := announce()
 	wantError(t, errOf(call[struct{}](t, g, noderpc.GuestWithdrawalPath, first)), "another restart")
-	must(call[struct{}](t, g, noderpc.GuestRestartingPath, noderpc.GuestRestarting{}))(t) // the withdrawal of 0.5
 	if left := read(); left != second {
 		t.Errorf("late withdrawals have changed %v to %v", second, left)
 	}

@@ -88,8 +88,8 @@ func awaitSettled(ctx context.Context, a authority) error {
 }
 
 // confirmedCommitter commits a shard leader's decisions only while a quorum has just confirmed the leader. A deposed leader whose disk stalls decides
-// from a view that has stopped, and its writes would reach the shard through its successor. The term's condition does not cover a successor of 0.4,
-// which claims nothing.
+// from a view that has stopped, and its writes would reach the shard through its successor. The term's condition does not cover a successor that
+// has not claimed its term yet.
 type confirmedCommitter struct {
 	authority authority
 	api       datashard.Committer

@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"time"
 
-	"shoal/mesh/dualstack"
 	"shoal/mesh/membership"
 	"shoal/mesh/podnet"
 	"shoal/mesh/tunnel"
@@ -47,18 +46,15 @@ func (p *Packets) Run(ctx context.Context) error {
 	members := p.Members.Subscribe(ctx)
 	link := LinkMTU(p.Address)
 	published := link
-	if AnnouncedMTU(p.Address, true, link) != link {
-		published = -1 // the first announcement had to guess whether the cluster is dual-stack
-	}
 	for {
 		if link == 0 {
 			p.Lost()
 		}
-		if announced := AnnouncedMTU(p.Address, p.DualStack, link); announced != published {
-			if err := p.Say(announced); err != nil {
+		if link != published {
+			if err := p.Say(link); err != nil {
 				p.Log.Warn("could not publish this host's MTU, trying again", "error", err)
 			} else {
-				published = announced
+				published = link
 			}
 		}
 		p.apply(ctx, MTU(p.Address, p.DualStack, link, p.Members.Members()), time.Now())
@@ -114,13 +110,4 @@ func MTU(outer netip.Addr, dualStack bool, link int, members []membership.Member
 		links = append(links, other)
 	}
 	return tunnel.MTU(outer, dualStack, links...)
-}
-
-// AnnouncedMTU is the link MTU that this host gossips. Peers of version 0.4 subtract the tunnel's overhead without a lower limit,
-// so in a dual-stack cluster the result is raised to leave their pods the minimum MTU of IPv6. PURE.
-func AnnouncedMTU(outer netip.Addr, dualStack bool, link int) int {
-	if !dualStack || link == 0 {
-		return link
-	}
-	return max(link, dualstack.MinMTU+tunnel.Overhead(outer))
 }

@@ -32,18 +32,6 @@ func TestOtherPeersBoundTheMTU(t *testing.T) {
 	}
 }
 
-// Version 0.4 subtracts 60 or 80 bytes from the smallest announced MTU.
-func TestAnnouncedMTUKeepsIPv6OnOlderPeers(t *testing.T) {
-	for address, overhead := range map[string]int{"192.0.2.1": 60, "2001:db8::1": 80} {
-		outer := netip.MustParseAddr(address)
-		for link, want := range map[int]int{0: 0, 68: 1280 + overhead, 1280: 1280 + overhead, 1400: 1400} {
-			if single, dual := AnnouncedMTU(outer, false, link), AnnouncedMTU(outer, true, link); single != link || dual != want {
-				t.Errorf("%s with link %d announces %d, and %d with IPv6; want %d and %d", outer, link, single, dual, link, want)
-			}
-		}
-	}
-}
-
 func TestFlappingLinkIsHeldDown(t *testing.T) {
 	pods, err := podnet.Open(t.Context(), podnet.Config{
 		PodCIDR: netip.MustParsePrefix("10.32.7.0/24"), ClusterCIDR: netip.MustParsePrefix("10.32.0.0/12"), Links: &podnet.Memory{},

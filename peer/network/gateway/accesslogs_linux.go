@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"context"
-	"errors"
 
 	"shoal/internal/sleep"
 	"shoal/mesh/gateway/control"
@@ -24,7 +23,7 @@ func (p *Process) collectLogs(ctx context.Context, socket string, pid int) {
 			if err == nil {
 				err = p.copyLogs(stream)
 			}
-			if errors.Is(err, control.ErrNoAccessLogs) || sleep.For(ctx, retryAfter) != nil || p.pid.Load() != int64(pid) {
+			if sleep.For(ctx, retryAfter) != nil || p.pid.Load() != int64(pid) {
 				return
 			}
 			p.Log.Debug("reconnecting to the gateway's access logs", "error", err)

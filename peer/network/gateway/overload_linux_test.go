@@ -80,10 +80,10 @@ func TestRefusalsCauseAnEvent(t *testing.T) {
 	}
 }
 
-func TestOldGatewaysReportNoOverload(t *testing.T) {
+func TestFailingGatewaysReportNoOverload(t *testing.T) {
 	for name, g := range map[string]*Gateway{
-		"version 0.4": controlling(t, http.NotFoundHandler()),
-		"no process":  {Config: Config{Program: new(Process)}},
+		"an error":   controlling(t, http.NotFoundHandler()),
+		"no process": {Config: Config{Program: new(Process)}},
 	} {
 		if overload := g.awaitOverload(t.Context()); overload != (table.Overload{}) {
 			t.Errorf("%s: %+v", name, overload)

@@ -38,7 +38,8 @@ func (r *Records) SetOutages(ctx context.Context, outages []Outage) error {
 	return r.overwrite(ctx, storekey.Outages, stored)
 }
 
-// Outages returns the recorded outages. It omits those of a peer that has started since: a leader of 0.4 does not update the record.
+// Outages returns the recorded outages. It omits those of a peer that has started since, because a leader may have failed before it could
+// update the record.
 func (r *Records) Outages(ctx context.Context) ([]Outage, error) {
 	var stored []storedOutage
 	_, err := r.read(ctx, storekey.Outages, consensus.Linearizable, &stored)

@@ -27,7 +27,7 @@ const (
 	GuestReclaimPath = "/guest/reclaim"
 	// GuestLossPath takes GuestLoss and returns an empty object.
 	GuestLossPath = "/guest/loss"
-	// GuestUnassignedPath takes a list of IPv4 addresses, and returns those that no pod has. Peers before 0.6 do not serve it.
+	// GuestUnassignedPath takes a list of IPv4 addresses, and returns those that no pod has.
 	GuestUnassignedPath = "/guest/unassigned"
 	// GuestDeparturePath takes an empty object and returns a departure.Verdict on the guest's local volumes.
 	GuestDeparturePath = "/guest/departure"
@@ -37,7 +37,7 @@ const (
 
 // GuestRestarting announces a restart of the guest's peer.
 type GuestRestarting struct {
-	// Restarting is false in the withdrawals of guests up to 0.5. They name no revision, and are ignored: the announcement expires.
+	// For 0.7: its peers ignore an announcement unless Restarting is true.
 	Restarting bool `json:"restarting"`
 }
 

@@ -224,11 +224,7 @@ func (m Migrator) whileStopped(ctx context.Context, claim *corev1.PersistentVolu
 		}()
 		return nil
 	}}
-	err := m.Files(ctx, at, op, in, output)
-	if err != nil && !output.begun && strings.Contains(err.Error(), "unknown operation") {
-		return fmt.Errorf("node %s needs version 0.4 for this command", at.Node)
-	}
-	return err
+	return m.Files(ctx, at, op, in, output)
 }
 
 // afterHandshake calls held for the first byte, and passes the others on.

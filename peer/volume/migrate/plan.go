@@ -298,9 +298,7 @@ func (m Migrator) placeLocal(ctx context.Context, name string, class *storagev1.
 	if nodePath != "" {
 		at.Path = localvolume.PathIn(nodePath, name)
 	}
-	if err = m.ask(ctx, at, opSpace, &found); err == nil && nodePath != "" && found.Path != at.Path {
-		err = fmt.Errorf("node %s ignores the nodePath of storage class %s: upgrade it to version 0.4", on.Name, class.Name)
-	}
+	err = m.ask(ctx, at, opSpace, &found)
 	return at, found, err
 }
 

@@ -92,7 +92,7 @@ func (f *Files) remote(ctx context.Context, node string, r request, in io.Reader
 	}
 	conn, err := f.Link.Dial(ctx, peerID, service)
 	if err != nil {
-		return fmt.Errorf("the node is unreachable, or its version is too old for this command: %w", err)
+		return fmt.Errorf("the node is unreachable: %w", err)
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()

@@ -83,7 +83,7 @@ func (m Migrator) stopUsers(ctx context.Context, s set, restart adminapi.PodRest
 		}
 	}
 	if err := m.checkStopped(ctx, s); err != nil {
-		return fmt.Errorf("new pods keep starting, as they do with a nodeName or under a peer of version 0.5: %w", err)
+		return fmt.Errorf("new pods keep starting, as they do with a nodeName: %w", err)
 	}
 	// These successors have passed their scheduling gates while their dependencies still ran. The next ones wait for them.
 	return m.withUsersOf(ctx, s, slices.Concat(restart.StopFirst...), pods.Delete)

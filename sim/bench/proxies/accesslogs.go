@@ -32,10 +32,7 @@ func (r *rig) measureAccessLogs(ctx context.Context) (results []Result, err erro
 	client := control.New(servers[0].socket())
 	defer client.Close()
 	stream, err := client.AccessLogs(ctx)
-	if errors.Is(err, control.ErrNoAccessLogs) {
-		r.Note(fmt.Sprintf("skipping the rows of access logs: %v", err))
-		return nil, nil
-	} else if err != nil {
+	if err != nil {
 		return nil, err
 	}
 	saved := make(chan error, 1)

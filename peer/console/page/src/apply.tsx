@@ -67,7 +67,7 @@ async function perform(write: Write, dry: boolean, expected?: string) {
   }
 }
 
-/** lossesOf never reports a failure as "nothing is lost". A peer of version 0.2 cannot answer. */
+/** lossesOf never reports a failure as "nothing is lost". */
 async function lossesOf(before: string, after: string, scales: Write["scales"]): Promise<Losses> {
   try {
     return await (await request(answers + "manifests/losses", { method: "POST", body: JSON.stringify({ before, after, ...scales }) })).json();

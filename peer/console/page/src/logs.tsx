@@ -23,7 +23,7 @@ const ranges: Record<string, { label: string; hours?: number; tail: number }> = 
 export type Choice = { label: string; targets: Target[]; container?: string };
 
 const lacking = ({ node, state, reason }: Trailer) => {
-  const why = { "cut": "stopped in mid-response", "too-old": "runs a version that is too old" }[state] ?? "did not answer";
+  const why = state === "cut" ? "stopped in mid-response" : "did not answer";
   return plain(`Node ${node} ${why}, so its lines are missing${reason ? ` (${reason})` : ""}.`);
 };
 

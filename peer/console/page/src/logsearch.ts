@@ -46,10 +46,7 @@ const silence = 15_000;
 export async function search(namespace: string, query: Query, signal: AbortSignal, take: (record: LogRecord) => void) {
   const init = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(query), signal };
   const path = `/apis/logs.shoal.io/v1/namespaces/${encodeURIComponent(namespace)}/queries${query.follow ? "?follow=true" : ""}`;
-  const response = await request(path, init).catch((error: Refusal) => {
-    const older = error.code === 404 && /requested resource|status 404/.test(error.message);
-    throw older ? new Refusal("this peer has no log search: upgrade it to version 0.4", 404) : error;
-  });
+  const response = await request(path, init);
   const reader = response.body!.pipeThrough(new TextDecoderStream()).getReader();
   for (let rest = ""; ; ) {
     const timer = setTimeout(() => reader.cancel().catch(() => {}), silence);
