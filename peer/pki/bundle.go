@@ -18,7 +18,7 @@ type bundle struct {
 	ClusterCIDR       netip.Prefix `json:"clusterCIDR"`
 	ServiceCIDR       netip.Prefix `json:"serviceCIDR"`
 	CustomDomain      string       `json:"domain,omitempty"`
-	// Replaced is set once a key rotation has begun. Versions that do not know the field cannot be members of such a cluster.
+	// Replaced is set once a key rotation has begun.
 	Replaced *replaced `json:"replaced,omitempty"`
 }
 

@@ -74,9 +74,6 @@ func (s Service) Rotate(ctx context.Context, name string, finish bool, progress 
 	if _, err := s.Client(); err != nil {
 		return err
 	}
-	if err := s.Keyring.CheckAble(ctx, ""); err != nil {
-		return err
-	}
 	err := s.Keyring.Change(ctx, func(c *pki.Cluster) (*pki.Cluster, error) {
 		turn := c.Turn(kind)
 		switch {

@@ -157,7 +157,7 @@ func (s Service) peerToRevoke(ctx context.Context, name string) (id string, remo
 	if id == s.Self.ID {
 		return "", false, errors.New("a peer cannot revoke itself: run the command on another full peer; nothing was changed")
 	}
-	return id, removed, s.Keyring.CheckAble(ctx, name)
+	return id, removed, nil
 }
 
 // findPeer finds a peer by its name or ID, also one that was removed already.

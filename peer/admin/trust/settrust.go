@@ -99,7 +99,7 @@ func (s Service) canSetTrust(ctx context.Context, client kubernetes.Interface, p
 	}
 	// Local volumes of invited namespaces stay on a guest.
 	_, obstacles := s.Departures.CheckLeave(ctx, peer.Name, progress, departure.LocalClaim)
-	return errors.Join(obstacles, s.Keyring.CheckAble(ctx, peer.Name), s.Departures.CheckNoStrandedVolumes(ctx, client, peer.Name))
+	return errors.Join(obstacles, s.Departures.CheckNoStrandedVolumes(ctx, client, peer.Name))
 }
 
 func isReady(node *corev1.Node) bool {

@@ -34,7 +34,6 @@ type Service struct {
 // Keyring distributes the shared keys. *keyring.Keyring implements it.
 type Keyring interface {
 	Standing(ctx context.Context) (keyring.Standing, error)
-	CheckAble(ctx context.Context, except string) error
 	Change(ctx context.Context, alter func(*pki.Cluster) (*pki.Cluster, error)) error
 }
 

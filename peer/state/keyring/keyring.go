@@ -54,7 +54,8 @@ type Keyring struct {
 	Records *records.Records
 	Members Members
 	Peer    Peer
-	Version string    // of this binary
+	// For 0.7: Version is that of this binary, for records.KeyHolder.
+	Version string
 	Clock   pki.Clock // the cluster's clock
 	Log     *slog.Logger
 

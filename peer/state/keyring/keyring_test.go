@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"shoal/internal/testkit/polling"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
+	"shoal/peer/wire/storekey"
 )
 
 // gossip is the set of live peers, shared by all peers of a test.
@@ -170,7 +170,7 @@ func TestRotationSurvivesItsInitiator(t *testing.T) {
 		t.Fatalf("it stands at %+v", now.Turn(pki.KeyEncryption))
 	}
 	standing, err := here[0].Standing(t.Context())
-	if err != nil || !slices.Equal(standing.Off, []string{"gamma"}) || len(standing.Awaited)+len(standing.Unable) > 0 {
+	if err != nil || !slices.Equal(standing.Off, []string{"gamma"}) || len(standing.Awaited) > 0 {
 		t.Errorf("%+v, %v", standing, err)
 	}
 	c.gossip.alive = append(c.gossip.alive, gamma.Self.ID)
@@ -220,20 +220,23 @@ func TestRotationWaitsForEveryLivePeer(t *testing.T) {
 	}
 }
 
-// TestOldVersionsAreNotCutOff: a peer of an old version blocks a rotation, unless it is the peer that is being removed.
-func TestOldVersionsAreNotCutOff(t *testing.T) {
-	c := newCluster(t, "alpha", "beta")
+func TestPeerWithoutAReportIsAwaitedWhileItLives(t *testing.T) {
+	c := newCluster(t, "alpha", "beta", "gamma")
 	c.peers[0].poll(t.Context())
-	old := c.peers[1].Self
-	record := pki.PeerRecord{PeerID: old.ID, Name: old.Name, Version: "v1", Joined: c.now}
-	if err := c.peers[0].Records.Register(t.Context(), func(string) bool { return true }, record); err != nil {
-		t.Fatal(err)
+	c.gossip.alive = c.gossip.alive[:2]
+	standing, err := c.peers[0].Standing(t.Context())
+	if err != nil || !slices.Equal(standing.Awaited, []string{"beta"}) || !slices.Equal(standing.Off, []string{"gamma"}) {
+		t.Errorf("%+v, %v", standing, err)
 	}
-	if err := c.peers[0].CheckAble(t.Context(), ""); err == nil || !strings.Contains(err.Error(), "beta (version v1)") {
-		t.Errorf("%v", err)
-	}
-	if err := c.peers[0].CheckAble(t.Context(), "beta"); err != nil {
-		t.Errorf("the one that is to go: %v", err)
+}
+
+// For 0.7: it compares the version in a report with that in the peer's record.
+func TestReportSuitsTheLastRelease(t *testing.T) {
+	c := newCluster(t, "alpha")
+	c.peers[0].poll(t.Context())
+	kv, _, _, err := c.host.Get(t.Context(), consensus.MetaShard, storekey.KeyHolders+c.peers[0].Self.ID, consensus.Linearizable)
+	if want := `{"generation":0,"version":"v2"}`; err != nil || string(kv.Value) != want {
+		t.Errorf("the report is %s (%v), want %s", kv.Value, err, want)
 	}
 }
 

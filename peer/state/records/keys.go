@@ -32,10 +32,11 @@ func (r *Records) WriteKeys(ctx context.Context, keys SealedKeys, at store.Revis
 	return r.replace(ctx, version{key: storekey.Keys, revision: at}, keys) // unknown fields would describe the previous ciphertext
 }
 
-// KeyHolder is a peer's report on its keys. Versions that cannot rotate keys write none.
+// KeyHolder is a peer's report on its keys.
 type KeyHolder struct {
 	Generation uint64 `json:"generation"`
-	Version    string `json:"version"` // of the reporting binary
+	// For 0.7: it refuses a rotation unless Version is that of the peer's record.
+	Version string `json:"version"`
 	// Problem is why the peer has not applied newer keys.
 	Problem string `json:"problem,omitempty"`
 }
