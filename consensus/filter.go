@@ -12,15 +12,14 @@ import (
 // Filter selects what another peer sends of a list or a watch. Every node watches the pods of every shard for the few that are its own:
 // without a filter, each write would be sent to every node.
 //
-// A Filter only saves network traffic. A local replica and an older peer ignore it, so the reader must filter too. The zero Filter passes everything.
+// A Filter only saves network traffic. A local replica ignores it, so the reader must filter too. The zero Filter passes everything.
 type Filter struct {
 	// Containing leaves out values that lack these bytes, and changes from one such value to another.
 	Containing []byte `cbor:"1,keyasint,omitempty"`
 	// NoValue and NoPrev empty those fields of a watch's events.
 	NoValue bool `cbor:"2,keyasint,omitempty"`
 	NoPrev  bool `cbor:"3,keyasint,omitempty"`
-	// Either leaves out what it does not select. It has its own Containing, because an older peer ignores Either and would apply
-	// Filter.Containing alone, which is only half of the condition.
+	// Either leaves out what it does not select. It has its own Containing, which is one of its alternatives.
 	Either *Either `cbor:"4,keyasint,omitempty"`
 	// Projection names one of Config.Projections. Values are sent projected, and a change that leaves the projection the same is left out.
 	// The value of the key Except is sent as it is.

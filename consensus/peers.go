@@ -233,7 +233,7 @@ func (p *peers) status(ctx context.Context, peer string, shard uint64) (ShardSta
 	return *a.Status, nil
 }
 
-// statuses returns a peer's status of the shard and of its other shards. An older peer returns only the first.
+// statuses returns a peer's status of the shard and of its other shards.
 func (p *peers) statuses(ctx context.Context, peer string, shard uint64) ([]ShardStatus, error) {
 	a, err := p.askStatus(ctx, peer, call{Verb: verbStatus, Shard: shard, All: true})
 	if err != nil {

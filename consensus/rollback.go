@@ -18,7 +18,7 @@ import (
 // each raft connection with receipts: what the receiver's replicas have acknowledged to it. The receiver checks them before raft sees any message
 // of that connection, and so neither grants nor gets a vote from a peer that knows better.
 //
-// A receipt is a raftpb.Pong without a term. dragonboat neither sends nor handles that type, so versions before 0.6 ignore receipts.
+// A receipt is a raftpb.Pong without a term. dragonboat neither sends nor handles that type.
 const receiptType = raftpb.Pong
 
 // The flags in the Hint of a receipt.

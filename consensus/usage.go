@@ -11,7 +11,7 @@ import (
 const largestNamespaces = 64
 
 // Usage returns a shard's size from any replica, without a quorum. It asks each live peer with a replica at most once. known is false if
-// none reports the size, which peers of 0.6 never do.
+// none reports the size.
 func (c *client) Usage(ctx context.Context, shard uint64) (usage store.Usage, known bool) {
 	if usage := c.replicas.usage(shard); usage != nil {
 		return *usage, true

@@ -6,8 +6,7 @@ import (
 	"slices"
 )
 
-// A query reads access logs instead of container logs if its targets are routes. Peers and nodes of version 0.4 do not know these kinds, so they
-// refuse such a query rather than answer it with container logs.
+// A query reads access logs instead of container logs if its targets are routes.
 
 // AnyRoute is the kind of a target that matches routes of all kinds, by their name or their Compose service. Without a name it matches all routes.
 const AnyRoute = "Route"

@@ -58,7 +58,7 @@ type Node struct {
 	Outcome Outcome `json:"outcome"`
 	// Detail says why there are no probes.
 	Detail string `json:"detail,omitempty"`
-	// MTU is that of the node's pods. Version 0.4 does not report it.
+	// MTU is that of the node's pods.
 	MTU    int     `json:"mtu,omitempty"`
 	Probes []Probe `json:"probes,omitempty"`
 }

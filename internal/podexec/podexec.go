@@ -3,7 +3,7 @@
 //
 //	shoal.io/exec REQUEST [COMMAND...]
 //
-// REQUEST is a [Request] as JSON. A node of version 0.3 looks for an executable of that name, and fails.
+// REQUEST is a [Request] as JSON.
 package podexec
 
 import (
@@ -17,8 +17,7 @@ import (
 const Marker = "shoal.io/exec"
 
 // Idle is a container's whole command. The node then runs a process of its own that exits with 0 at SIGTERM and does nothing else. It
-// keeps a container's files accessible, whatever the image contains. A node of version 0.4 looks for an executable of that name, and
-// fails.
+// keeps a container's files accessible, whatever the image contains.
 const Idle = "shoal.io/idle"
 
 // Op is an operation.
@@ -35,10 +34,10 @@ const (
 	// Write copies such an archive from the standard input to Path, and Extract any tar archive into the directory Path.
 	Write   Op = "write"
 	Extract Op = "extract"
-	// Kill sends Signal to the container's main process. Nodes of version 0.4 refuse it.
+	// Kill sends Signal to the container's main process.
 	Kill Op = "kill"
 	// ListDisplaced writes the files at or below Path that deliveries have displaced, as a JSON list of delivery.Displaced. RestoreDisplaced also
-	// puts them back, and needs ID. Yield lets the next delivery overwrite the file Path. Nodes of version 0.5 refuse all three.
+	// puts them back, and needs ID. Yield lets the next delivery overwrite the file Path.
 	ListDisplaced    Op = "list-displaced"
 	RestoreDisplaced Op = "restore-displaced"
 	Yield            Op = "yield"

@@ -109,7 +109,7 @@ func markETag(tag, coding string) string {
 	return tag + etagMark + coding
 }
 
-// repeatETag gives a 304 the tag that the client has stored. Version 0.5 weakened the tags of compressed responses.
+// repeatETag gives a 304 the tag that the client has stored. A cache on the way may have weakened the tag.
 func repeatETag(header http.Header, stored []string) {
 	tag := header.Get("Etag")
 	for _, candidate := range []string{markETag(tag, "zstd"), markETag(tag, "gzip"), "W/" + tag} {

@@ -81,7 +81,7 @@ func TestCompression(t *testing.T) {
 		"small":          {body: "hello", request: gzipped, etag: `"1"`, vary: vary},
 		"resumed":        {request: []string{accept, "gzip", "Range", "bytes=9-", "If-Range", marked}, coding: "gzip", etag: marked, vary: vary},
 		"revalidated":    {request: []string{accept, "gzip", "If-None-Match", marked}, status: 304, etag: marked, vary: vary, wantBody: "-"},
-		"tag of 0.5":     {request: []string{accept, "gzip", "If-None-Match", `W/"1"`}, status: 304, etag: `W/"1"`, vary: vary, wantBody: "-"},
+		"weakened tag":   {request: []string{accept, "gzip", "If-None-Match", `W/"1"`}, status: 304, etag: `W/"1"`, vary: vary, wantBody: "-"},
 		"plain in cache": {request: []string{"If-None-Match", `"1"`}, status: 304, etag: `"1"`, vary: vary, wantBody: "-"},
 		"weak tag":       {request: gzipped, response: http.Header{"Etag": {`W/"1"`}}, coding: "gzip", etag: `W/"1"`, vary: vary},
 		"varies":         {request: gzipped, response: http.Header{"Vary": {"Origin"}}, coding: "gzip", etag: marked, vary: "Origin," + vary},

@@ -62,8 +62,7 @@ func (b *bind) openQUIC() {
 	go func() { b.report(s.serve(listener)) }()
 }
 
-// listenExclusively fails if any socket has the address. It sets SO_REUSEPORT afterwards, by which a successor recognizes a gateway. The gateway
-// of 0.4 also needs that to follow this one.
+// listenExclusively fails if any socket has the address. It sets SO_REUSEPORT afterwards, by which a successor recognizes a gateway.
 func listenExclusively(address string) (*net.UDPConn, error) {
 	conn, err := net.ListenPacket("udp", address)
 	if err != nil {

@@ -101,7 +101,7 @@ func TestDrainClosesQUICConnectionsThatIgnoreGoAway(t *testing.T) {
 	drainInBackground(t, g)()
 }
 
-// TestQUICPortDuringUpgrades: the gateway of 0.4 binds its UDP port with SO_REUSEPORT, and reports a failure as an error.
+// TestQUICPortDuringUpgrades: a gateway recognizes its predecessor by SO_REUSEPORT, and reports only another process on its UDP port.
 func TestQUICPortDuringUpgrades(t *testing.T) {
 	f := newFronts(t, backendOf(t, said("ok")), table.Rule{})
 	f.Version = table.Version
@@ -115,16 +115,16 @@ func TestQUICPortDuringUpgrades(t *testing.T) {
 	if err != nil || report.Listeners[1].Binds[0].Error == "" {
 		t.Errorf("while another process has the port: %+v, %v", report, err)
 	}
-	older, err := sharing.ListenPacket(t.Context(), "udp", f.secure)
+	predecessor, err := sharing.ListenPacket(t.Context(), "udp", f.secure)
 	if err != nil {
 		t.Fatal(err)
 	}
-	apply(t, g, f.Table) // no error after a predecessor of 0.4
-	older.Close()
+	apply(t, g, f.Table) // no error while the predecessor drains
+	predecessor.Close()
 	apply(t, g, f.Table)
 	client, url := f.client(t, overHTTP3)
 	get(t, client, url)
 	if !isShared(f.secure) {
-		t.Error("a successor of 0.4 cannot bind the port")
+		t.Error("a successor cannot recognize the gateway")
 	}
 }

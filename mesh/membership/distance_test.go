@@ -17,7 +17,7 @@ func TestFar(t *testing.T) {
 		{80, 80, 90, 100, 150}:                   "[]",
 		{80, 80, 90, 100, 250}:                   "[4]",
 		{Nearby, Nearby, 100, 100, 100}:          "[]",
-		{0, Nearby, Nearby, Nearby, 100}:         "[]", // a peer of 0.5
+		{0, Nearby, Nearby, Nearby, 100}:         "[]", // a peer that announces no distance
 	} {
 		members := []Member{{PeerID: "down", Status: Failed}}
 		for i, distance := range distances {

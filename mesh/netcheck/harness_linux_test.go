@@ -76,7 +76,7 @@ func openNode(ctx context.Context, own, other byte) (*podnet.Network, *tunnel.Tu
 	return pods, wireGuard, wireGuard.Sync(ctx, want)
 }
 
-// runOtherNode has no code of the check, like a node of an older version.
+// runOtherNode has no code of the check.
 func runOtherNode() error {
 	_, wireGuard, err := openNode(context.Background(), 2, 1)
 	if err != nil {

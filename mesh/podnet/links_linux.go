@@ -325,8 +325,7 @@ func (k *kernelLinks) Existing(context.Context) ([]Attachment, error) {
 	return out, nil
 }
 
-// ipv6Addresses returns the pods' IPv6 addresses by link index, from the routes. The aliases omit them, because older peers could not
-// parse such an alias.
+// ipv6Addresses returns the pods' IPv6 addresses by link index, from the routes. The aliases omit them.
 func (k *kernelLinks) ipv6Addresses() (map[int]netip.Addr, error) {
 	all := k.currentNode().Second
 	if !all.IsValid() {

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// asked is how many peers are asked at most for one that leads to another: those of older versions lead nowhere.
+	// asked is how many peers are asked at most for one that leads to another.
 	asked = 8
 	// askNext is after how long without an answer the next one is asked too.
 	askNext = 300 * time.Millisecond

@@ -355,7 +355,7 @@ func TestNodeBehindNAT(t *testing.T) {
 	}
 }
 
-// A leader of version 0.3 lists the private address. The source ranges and the local policy apply at both addresses (k3s-io/docs#351).
+// The Service's status lists the private address. The source ranges and the local policy apply at both addresses (k3s-io/docs#351).
 func TestPublicAddress(t *testing.T) {
 	node := testNode()
 	node.Public = netip.MustParseAddr("203.0.113.7")

@@ -53,7 +53,7 @@ func (c *Console) observeBackends(snapshot *diagnose.Snapshot) diagnose.Backends
 	}
 	return c.backends.get(3*gatewayTimeout, func(ctx context.Context) (backends diagnose.Backends) {
 		counted := make(chan map[string][]traffic.ServerErrors, 1)
-		go func() { counted <- askEach(ctx, nodes, c.Nodes.GatewayErrors) }() // a gateway before version 0.7 counts none
+		go func() { counted <- askEach(ctx, nodes, c.Nodes.GatewayErrors) }()
 		reports := askEach(ctx, nodes, c.Nodes.GatewayFailures)
 		counts := <-counted
 		for _, node := range nodes {

@@ -75,7 +75,7 @@ func (q *question) volumeUsage() (any, error) {
 	var asking sync.WaitGroup
 	for node, volumes := range byNode {
 		asking.Go(func() {
-			measured, _ := q.Nodes.VolumeUsage(ctx, node, volumes) // the node is down, or runs version 0.4
+			measured, _ := q.Nodes.VolumeUsage(ctx, node, volumes) // the node is down
 			mu.Lock()
 			defer mu.Unlock()
 			maps.Copy(used, measured)

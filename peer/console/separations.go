@@ -26,7 +26,7 @@ func (q *question) notesOn(separations []diagnose.Separation, historical bool) (
 			roundTrip := new(time.Duration)
 			measured[link{node, s.DatabaseNode}] = roundTrip
 			if !historical {
-				requests.Go(func() { *roundTrip, _ = q.Nodes.RoundTrip(ctx, node, s.DatabaseNode) }) // guests and older peers report none
+				requests.Go(func() { *roundTrip, _ = q.Nodes.RoundTrip(ctx, node, s.DatabaseNode) }) // guests report none
 			}
 		}
 	}

@@ -27,7 +27,7 @@ type Backends struct {
 	ServerErrors []traffic.ServerErrors
 	// Listeners are the TCP sockets of the pods that [Snapshot.Inspected] names, by UID, as far as their nodes have reported them.
 	Listeners map[string][]netip.AddrPort
-	// Unreported are the nodes whose gateway did not respond, or is older than version 0.4.
+	// Unreported are the nodes whose gateway did not respond.
 	Unreported []string
 }
 

@@ -88,7 +88,7 @@ func TestGatewayFailures(t *testing.T) {
 		problems string
 		why      []string
 	}{
-		"the pod's node is of version 0.3": {
+		"the pod's node reports no listeners": {
 			func(*failingSite) {}, refuses + broken, []string{"fails: ", "gateway on edge", "listens on 0.0.0.0:8080"},
 		},
 		// https://github.com/nginx/kubernetes-ingress/issues/685
@@ -154,7 +154,7 @@ func TestGatewayFailures(t *testing.T) {
 				pod.Status.PodIPs = addresses
 			}
 		}, "critical Deployment shop/web cannot pull the image web:1" + broken + "\n  " + strings.TrimPrefix(refuses, "warning "), nil},
-		"a gateway of version 0.3": {
+		"a gateway does not report": {
 			func(f *failingSite) { f.Backends = Backends{Unreported: []string{"old"}} }, "", []string{"the gateway on old did not report"},
 		},
 	} {

@@ -49,7 +49,7 @@ func (e *evaluation) explainHealth(f *finding, node *corev1.Node) *finding {
 	return f.explained(sentences(details...), step)
 }
 
-// heldBack says why the cluster does not do more. A meta leader of 0.6 stores no reason.
+// heldBack says why the cluster does not do more.
 func heldBack(verdict nodehealth.Verdict) string {
 	switch reason := verdict.Hold.Reason(); {
 	case reason != "" && verdict.IsActedOn():

@@ -63,7 +63,7 @@ func (g GuestDeparture) Leave(ctx context.Context, progress func(string)) error 
 	return nil
 }
 
-// checkLocalVolumes asks the feeder, because a guest cannot list volumes. A feeder of 0.4 does not know the call.
+// checkLocalVolumes asks the feeder, because a guest cannot list volumes.
 func (g GuestDeparture) checkLocalVolumes(ctx context.Context, progress func(string)) error {
 	var verdict departure.Verdict
 	if err := g.Feeder.Post(ctx, noderpc.GuestDeparturePath, struct{}{}, &verdict); err != nil && datadir.Dir(g.DataDir).HasLocalVolumes() {

@@ -51,7 +51,7 @@ func (g *base) listensElsewhere(ctx context.Context, service types.NamespacedNam
 	}
 	nodes := g.otherNodesOf(service)
 	return slices.ContainsFunc(nodes[:min(len(nodes), nodesAsked)], func(node string) bool {
-		listens, _ := g.cfg.ServiceListens(ctx, node, service) // a node that is down or runs 0.5 gives no reason to wait
+		listens, _ := g.cfg.ServiceListens(ctx, node, service) // a node that is down gives no reason to wait
 		return listens
 	})
 }

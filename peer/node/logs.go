@@ -29,7 +29,7 @@ func (g *base) openLogArchive() *logarchive.Archive {
 	return logarchive.Open(config)
 }
 
-// namespaceUID is empty if the UID is unknown. A feeder of version 0.3 sends none.
+// namespaceUID is empty if the UID is unknown.
 func (g *base) namespaceUID(ctx context.Context, name string) string {
 	kv, found, _, err := g.cfg.Host.Get(ctx, consensus.MetaShard, feed.Namespaces+name, consensus.Local)
 	if err != nil || !found {

@@ -21,13 +21,13 @@ const (
 // Return is the response to a peer that rejoins.
 type Return struct {
 	Cluster *Cluster  `json:"cluster"`       // with the current keys
-	Time    time.Time `json:"time,omitzero"` // by the cluster's clock; older versions omit it
+	Time    time.Time `json:"time,omitzero"` // by the cluster's clock
 	// Guest is what a guest gets in place of Cluster.
 	Guest *GuestState `json:"guest,omitempty"`
 	Standing
 }
 
-// Standing is what the other peers know about a rejoining peer. Older versions leave it empty.
+// Standing is what the other peers know about a rejoining peer.
 type Standing struct {
 	// Incarnation is the highest recorded incarnation of the peer's data directory.
 	Incarnation uint64 `json:"incarnation,omitempty"`

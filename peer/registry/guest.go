@@ -41,7 +41,7 @@ type guestImage struct {
 	MediaType string `json:"mediaType"`
 	Digest    string `json:"digest"`
 	Size      int64  `json:"size"`
-	// Blobs are absent from a feeder of 0.3. The guest then downloads each blob, even one that it has.
+	// Blobs are the digests of the image's blobs, so that the guest downloads only those that it lacks.
 	Blobs []string `json:"blobs,omitempty"`
 }
 

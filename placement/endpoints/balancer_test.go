@@ -99,10 +99,10 @@ func TestBalancerHasTheReadyNodes(t *testing.T) {
 			}
 		}
 	}
-	unready, excluded, older := outerNode(2, ""), outerNode(2, ""), outerNode(2, "")
+	unready, excluded, bare := outerNode(2, ""), outerNode(2, ""), outerNode(2, "")
 	unready.Status.Conditions[0].Status = corev1.ConditionFalse
 	excluded.Labels[corev1.LabelNodeExcludeBalancers] = ""
-	older.Annotations = nil // an older peer that lacks this feature
+	bare.Annotations = nil
 	for _, step := range []struct {
 		what string
 		do   func()
@@ -115,7 +115,7 @@ func TestBalancerHasTheReadyNodes(t *testing.T) {
 		{"its host takes the port", put(outerNode(2, "tcp/80,udp/53")), "192.0.2.1"},
 		{"another protocol does not matter", put(outerNode(2, "udp/80")), "192.0.2.1 192.0.2.2"},
 		{"it is left out", put(excluded), "192.0.2.1"},
-		{"it runs an older peer", put(older), "192.0.2.1"},
+		{"it has no annotations", put(bare), "192.0.2.1"},
 		{"one joins", put(outerNode(3, "")), "192.0.2.1 192.0.2.3"},
 		{"only nodes with ready endpoints", func() {
 			l.Put(makePod(1, "n3", true))

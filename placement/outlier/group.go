@@ -16,7 +16,7 @@ const symptomMemory = 30 * time.Second
 // group holds the totals of the nodes that a node is compared with, itself included.
 type group struct {
 	size int
-	// reporting counts the nodes with a record. A node without one, such as a node of 0.5, is evidence of nothing.
+	// reporting counts the nodes with a record. A node without one is evidence of nothing.
 	reporting      int
 	traced, warned map[nodehealth.Cause]int
 	admitted

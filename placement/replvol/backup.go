@@ -29,7 +29,7 @@ type Backup struct {
 	// Failed is the error of the last attempt. Broken says why File cannot be restored.
 	Failed string `json:"failed,omitempty"`
 	Broken string `json:"broken,omitempty"`
-	// FailedDue is the Due for which the failed attempt was made. Peers of version 0.3 drop it.
+	// FailedDue is the Due for which the failed attempt was made.
 	FailedDue time.Time `json:"failedDue,omitzero"`
 
 	// For are the public keys that File is encrypted for. UpTo and Again are the disk.Since of the next incremental backup.

@@ -297,7 +297,7 @@ func (p *planner) inZone(v *Volume, zone string) (n int) {
 	return n
 }
 
-// reasonQueued must keep its wording, because peers of version 0.2 search for it.
+// reasonQueued must keep its wording: it is stored, and [Record.RebuildQueued] searches for it.
 const reasonQueued = " is filling other replicas first"
 
 // choose finds the host for one more replica, or returns why there is none. It waits for the best host rather than settle for a worse zone.

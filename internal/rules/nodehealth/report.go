@@ -81,7 +81,7 @@ type Report struct {
 	Workload
 }
 
-// Workload is what the meta leader must know of a node's pods to judge whether a remedy helps. A node of 0.6 leaves it empty.
+// Workload is what the meta leader must know of a node's pods to judge whether a remedy helps.
 type Workload struct {
 	// Sole means that the node has the only pods of a Service. It is set only with a symptom of the network.
 	Sole bool `json:"sole,omitempty"`

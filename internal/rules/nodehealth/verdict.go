@@ -17,7 +17,7 @@ const (
 	// nowhere else still runs. Every action requires the taint, because a guest can write its own conditions.
 	Taint = "shoal.io/unhealthy"
 	// Annotation is the whole [Verdict] as JSON, if that has [Details]. It counts only while its state and cause are those of the taint and the
-	// condition, because a meta leader of 0.6 does not update it.
+	// condition, because a user may change those without it.
 	Annotation = "shoal.io/verdict"
 )
 
@@ -43,7 +43,7 @@ type Verdict struct {
 	Details
 }
 
-// Details are the parts of a [Verdict] that peers of 0.6 do not read.
+// Details are the parts of a [Verdict] that neither the taint nor the condition has.
 type Details struct {
 	// Also lists the node's further causes that call for a remedy, separated by commas. Their effects add to those of the first.
 	Also string `json:"also,omitempty"`

@@ -7,8 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// TestVerdictSuitsPeersOf06 has a peer of 0.6 read and write only the taint and the condition.
-func TestVerdictSuitsPeersOf06(t *testing.T) {
+func TestTaintAndConditionOverrideTheAnnotation(t *testing.T) {
 	verdict := Verdict{State: Failed, Cause: TunnelDown, Details: Details{Also: "PacketLoss,DiskSlow", Sole: true}}
 	node := &corev1.Node{}
 	verdict.Apply(node, time.Time{})

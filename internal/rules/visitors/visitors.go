@@ -83,8 +83,8 @@ func MayServe(node *corev1.Node) bool {
 	return !excluded && !guest.Is(node)
 }
 
-// IsWithdrawn reports whether the node is about to go. The annotation counts only under a cordon, because a meta leader of 0.5 lifts the cordon of
-// an abandoned maintenance, and leaves the annotation.
+// IsWithdrawn reports whether the node is about to go. The annotation counts only under a cordon, because `kubectl uncordon` leaves the
+// annotation.
 func IsWithdrawn(node *corev1.Node) bool {
 	_, marked := node.Annotations[WithdrawnAnnotation]
 	return marked && node.Spec.Unschedulable || node.DeletionTimestamp != nil || hasTaint(node, autoscalerTaint)

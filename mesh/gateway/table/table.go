@@ -90,7 +90,7 @@ type ListenerTLS struct {
 	// serves a self-signed certificate and TLS fails the handshake.
 	Certificates []string `json:"certificates,omitempty"`
 	// Names assigns certificates to hostnames, which are written like Listener.Hostname. An assigned certificate is served whichever names
-	// it contains, even if another certificate matches. Gateways of commit b140048 ignore this field.
+	// it contains, even if another certificate matches.
 	Names map[string][]string `json:"names,omitempty"`
 	// ClientCA is the PEM bundle that verifies client certificates. If it is set, clients are asked for a certificate.
 	ClientCA string `json:"clientCA,omitempty"`

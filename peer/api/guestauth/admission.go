@@ -175,7 +175,7 @@ func (p *Plugin) checkIPs(ctx context.Context, old, pod *core.Pod) error {
 	return nil
 }
 
-// owns reports whether a node can give an address to a pod. second is the cluster's IPv6 CIDR for pods, which an older Node does not list.
+// owns reports whether a node can give an address to a pod. second is the cluster's IPv6 CIDR for pods, which a Node need not list.
 func owns(node *corev1.Node, second netip.Prefix, hostNetwork bool, address netip.Addr) bool {
 	if hostNetwork {
 		return slices.Contains(placement.NodeAddresses(node), address.String())

@@ -15,7 +15,7 @@ const continueAge = 8 * time.Minute
 // beginning is the granularity of a list's recorded start time. A list may expire that much earlier than continueAge.
 const beginning = 3 * time.Minute
 
-// pageToken is upstream's continue token with this storage's additional fields. Peers of older versions ignore those.
+// pageToken is upstream's continue token with this storage's additional fields.
 type pageToken struct {
 	APIVersion      string `json:"v"`
 	ResourceVersion int64  `json:"rv"`

@@ -124,7 +124,7 @@ func (n *Node) Capture(ctx context.Context, job filejob.Job, to io.Writer) {
 	if n.Companions == nil || job.MaxPause == 0 {
 		err = run(nil)
 	} else {
-		// A pod that only lists the claim counts too. The leader may have seen a run that has ended since, or be of version 0.6.
+		// A pod that only lists the claim counts too. The leader may have seen a run that has ended since.
 		var uids []string
 		for _, pod := range n.users(job.Volumes, false) {
 			uids = append(uids, string(pod.UID))

@@ -92,7 +92,7 @@ func (r *run) isPending(record *replvol.Record, began time.Time, active map[stri
 	if held && backup.Failed == "" && backup.IsDue() {
 		active[record.Name] = time.Now()
 	}
-	// An error may be that of an earlier backup, and peers of version 0.3 do not say of which.
+	// An error may be that of an earlier backup.
 	failed := backup.Failed != "" && !backup.FailedDue.Before(r.made.Time)
 	retrying := held && backup.IsDue() && !backup.FailedDue.IsZero()
 	idle := !retrying && time.Since(cmp.Or(active[record.Name], began)) > unreachableFor

@@ -17,7 +17,7 @@ import (
 // others. If many new peers shared few CPUs or fetched from one small host, all would be slow enough to be considered dead, and none would
 // become ready.
 //
-// A waiting host only sees a slower response, so the limit also works for hosts of earlier versions.
+// A waiting host only sees a slower response.
 type arrivals struct {
 	// limit returns how many hosts may be starting at once. arrived reports whether an admitted host's Node is ready.
 	limit   func() int

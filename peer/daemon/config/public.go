@@ -9,8 +9,7 @@ import (
 	"strings"
 )
 
-// Public returns the host's public address, which is invalid if there is none. `peer setup` saves the address in the data directory instead of
-// peer.yaml, because version 0.3 does not start with an unknown key.
+// Public returns the host's public address, which is invalid if there is none. `peer setup` saves the address in the data directory.
 func (c Config) Public() (netip.Addr, error) {
 	if c.PublicAddress != "" {
 		return parsePublic("--public-address", c.PublicAddress)

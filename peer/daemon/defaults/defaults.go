@@ -106,7 +106,7 @@ const (
 )
 
 // BuiltinCRDs tells the API which CRDs its readiness depends on. Only the first peer of a new cluster waits for their installation. Any other
-// peer waits for those that exist: during an upgrade the meta leader may be of a release that never installs them.
+// peer waits for those that exist: a user may have deleted some, and the meta leader may be down.
 func BuiltinCRDs(r *records.Records, founder bool) api.BuiltinCRDs {
 	return api.BuiltinCRDs{
 		Groups: []string{gatewayv1.GroupName, "policy.networking.k8s.io"},

@@ -14,7 +14,7 @@ import (
 const fiveVotersAfter = 5 * time.Minute
 
 // chooseVoters stores five voters once the cluster suits them, unless a number is stored. The number is written and not derived, so that
-// it survives the failure of a peer, and so that a leader of an earlier release keeps it.
+// it survives the failure of a peer.
 func (k *shardController) chooseVoters(ctx context.Context, peers []shards.Peer, now time.Time) error {
 	stored, err := setting.StoredVoters(ctx, k.records)
 	if err != nil {

@@ -1,8 +1,7 @@
 // Package vouch reports to other peers that a host is alive while its peer process is down or stalled, so that its pods are not replaced.
 //
 // A peer announces a graceful restart and gets a grace period (records.MarkRestarting). A crashed or stalled peer cannot, so Run does it from another
-// process on the host, repeatedly, until the peer is back. The receiving peer writes the same record, so peers of older releases honour the
-// grace period too.
+// process on the host, repeatedly, until the peer is back. The receiving peer writes the same record.
 //
 // Pods that must not run twice keep running exactly as long as the other peers wait: only a successful response extends the watchdog's deadline
 // (package fence). An isolated host gets no response.

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// successorGrace is how long a successor may be missing or unschedulable. It stays missing under a quota, and under a leader of version 0.4.
+	// successorGrace is how long a successor may be missing or unschedulable. It stays missing under a quota.
 	successorGrace = 10 * time.Second
 	// surgeMargin lets a surge outlast its timeout, also by the clock of another host.
 	surgeMargin = 2 * time.Minute

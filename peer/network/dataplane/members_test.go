@@ -42,7 +42,7 @@ func TestCandidates(t *testing.T) {
 	both := member("2", "b", membership.Alive)
 	both.Tags.Both = true
 	old := member("7", "g", membership.Alive)
-	old.Tags.Announces = false // an old version, or a witness
+	old.Tags.Announces = false // a witness, or a peer behind NAT
 	members := []membership.Member{
 		member("1", "a", membership.Alive), both, member("3", "c", membership.Failed), member("4", "d", membership.Left), old,
 	}

@@ -20,7 +20,7 @@ import (
 	"shoal/peer/transport/noderpc"
 )
 
-// Path is served to full peers and to guests. Peers before 0.6 do not serve it.
+// Path is served to full peers and to guests.
 const Path = "/dial-back"
 
 const (

@@ -79,7 +79,7 @@ type ports struct {
 	http3 map[front]bool
 	// udpFree reports whether the UDP port of that number is available for HTTP/3.
 	udpFree func(front) bool
-	// saved is the content of file. savedHTTP3 and savedFloating are the contents of further files, which older peers ignore.
+	// saved is the content of file. savedHTTP3 and savedFloating are the contents of further files.
 	savedFloating []string
 	saved         map[front]int
 	savedHTTP3    map[front]bool

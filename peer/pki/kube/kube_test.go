@@ -123,7 +123,7 @@ func TestGuestToken(t *testing.T) {
 	}
 	for _, key := range []string{"token-secret", tokenHashKey} { // these admit full peers
 		if _, has := secret.Data[key]; has {
-			t.Errorf("with %s, an older peer would admit the host as a trusted one", key)
+			t.Errorf("with %s, the token could admit the host as a full peer", key)
 		}
 	}
 	secret.Data["token-secret"] = []byte(token.Secret)

@@ -22,7 +22,7 @@ type reader struct {
 	sources []string // not tried yet
 	tried   []string
 	search  bool // whether to look for more sources when these have failed
-	// unverified lets the source skip the digest check of its replica. Version 0.3 checks it anyway.
+	// unverified lets the source skip the digest check of its replica.
 	unverified bool
 
 	offset  int64

@@ -37,7 +37,7 @@ var errHostLost = errors.New("the host became unreachable")
 type findRequest struct {
 	Blobs []imageapi.Blob `json:"blobs"`
 	Owner string          `json:"owner,omitempty"`
-	// Passive means that no push relies on the response. Version 0.4 never sets it.
+	// Passive means that no push relies on the response.
 	Passive bool `json:"passive,omitempty"`
 }
 

@@ -31,7 +31,7 @@ type Filter struct {
 	Containing []byte
 	// Either is another condition that other peers apply. It may change; see Feed.Reread.
 	Either func() *consensus.Either
-	// Remote says what else other peers may omit. A local replica and an older peer ignore it, so Trim must omit the same.
+	// Remote says what else other peers may omit. A local replica ignores it, so Trim must omit the same.
 	Remote consensus.Filter
 	// Trim reduces an object to the fields that are needed. nil keeps all.
 	Trim func(o Object) Object

@@ -46,7 +46,7 @@ func NewDataShards(ctx context.Context, host Source, known []uint64, start func(
 	}
 }
 
-// locateTimeout bounds ShardOf. A feeder of 0.6 never sends the records.
+// locateTimeout bounds ShardOf.
 const locateTimeout = time.Second
 
 // ShardOf reads the shard of a namespace from any replica of the meta shard.

@@ -137,8 +137,7 @@ func (r *Records) maintenances(ctx context.Context, level consensus.ReadLevel) (
 // LeavingLasts is how long a leaving mark is valid without renewal.
 const LeavingLasts = storekey.LeavingLifetime
 
-// MarkLeaving makes a peer give up its shard replicas and leaderships for LeavingLasts. It is the last stage of a maintenance of kind Leave, and a
-// key of its own because leaders of 0.4 read only this key.
+// MarkLeaving makes a peer give up its shard replicas and leaderships for LeavingLasts. It is the last stage of a maintenance of kind Leave.
 func (r *Records) MarkLeaving(ctx context.Context, peerID, name string) error {
 	return r.write(ctx, store.Op{Key: storekey.Leaving + peerID, Value: []byte(name)})
 }

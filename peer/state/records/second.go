@@ -12,7 +12,7 @@ import (
 	"shoal/peer/wire/storekey"
 )
 
-// Second has the IPv6 CIDRs of a dual-stack cluster. They have their own record, so that older versions leave them alone.
+// Second has the IPv6 CIDRs of a dual-stack cluster.
 type Second struct {
 	Pods     netip.Prefix `json:"pods,omitzero"`
 	Services netip.Prefix `json:"services,omitzero"`

@@ -54,7 +54,11 @@ func newClient(dial func(ctx context.Context, peerID, service string) (net.Conn,
 
 // Post sends a request to a peer, and decodes the response into result. A refusal becomes the error's text, and an unknown path ErrUnknownCall.
 func (c *Client) Post(ctx context.Context, peerID, path string, body, result any) error {
-	request, err := post(ctx, peerID, path, body)
+	encoded, err := json.Marshal(body)
+	if err != nil {
+		return err
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+peerID+path, bytes.NewReader(encoded))
 	if err != nil {
 		return err
 	}
@@ -64,14 +68,6 @@ func (c *Client) Post(ctx context.Context, peerID, path string, body, result any
 // RoundTrip implements http.RoundTripper, for requests that are forwarded as they are. The host of the URL is a peer ID.
 func (c *Client) RoundTrip(request *http.Request) (*http.Response, error) {
 	return c.http.Transport.RoundTrip(request)
-}
-
-func post(ctx context.Context, peerID, path string, body any) (*http.Request, error) {
-	encoded, err := json.Marshal(body)
-	if err != nil {
-		return nil, err
-	}
-	return http.NewRequestWithContext(ctx, http.MethodPost, "http://"+peerID+path, bytes.NewReader(encoded))
 }
 
 func (c *Client) send(request *http.Request, result any) error {

@@ -10,7 +10,7 @@ import (
 	"shoal/placement/replvol"
 )
 
-// wantsNear reads nearReplicas from a volume's classes. The volume's record does not have it, because peers of 0.5 would drop it.
+// wantsNear reads nearReplicas from a volume's classes. The volume's record does not have it.
 func (p *pass) wantsNear(pv *corev1.PersistentVolume, class *storagev1.StorageClass) bool {
 	wanted := parameters{copies: maxCopies}
 	if class != nil {

@@ -61,7 +61,7 @@ func (m Migrator) checkUnchanged(ctx context.Context, j *journal) error {
 	if err := m.lockClaim(ctx, j); err != nil {
 		return err
 	}
-	// A pod with a nodeName, or one that a leader of version 0.5 has scheduled, may have come and gone despite the hold.
+	// A pod with a nodeName may have come and gone despite the hold.
 	var now filetree.Summary
 	if err := m.askSource(ctx, j, &now); err != nil {
 		if _, missing := m.reachableNode(ctx, j.Source.Node); apierrors.IsNotFound(missing) { // the user has given that host up

@@ -73,8 +73,7 @@ type location[T any] struct {
 	set     func(context.Context, Store, T) error
 }
 
-// ownRecord stores a setting as {name: value} under a key of its own. Use it for every new setting: a peer before 0.7 that changes a shared
-// record drops the fields that it does not know.
+// ownRecord stores a setting as {name: value} under a key of its own. Use it for every new setting.
 func ownRecord[T any](key, name string, initial T) location[T] {
 	return location[T]{
 		key:     key,

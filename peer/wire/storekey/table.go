@@ -13,7 +13,7 @@ const LeavingLifetime = time.Minute
 // Peers and guests. A restore starts the cluster with one new peer, and takes the cluster's keys from the backup's header.
 var (
 	Peers        = declare("/shoal/peers/", permanent, drop, hidden)              // by peer ID: pki.PeerRecord
-	Guests       = declare("/shoal/guests/", permanent, drop, hidden)             // the same for a guest, which older versions must not see
+	Guests       = declare("/shoal/guests/", permanent, drop, hidden)             // the same for a guest
 	Names        = declare("/shoal/names/", permanent, drop, hidden)              // by node name: the peer's ID
 	PodRanges    = declare("/shoal/podranges/", permanent, drop, hidden)          // by first address: the peer's ID
 	HadNode      = declare("/shoal/hadnode/", permanent, drop, hidden)            // by peer ID: the peer has had a Node
