@@ -26,7 +26,7 @@ import (
 	"shoal/sim/lab/labtest"
 )
 
-var writeBackups = flag.Bool("write-backups", false, "let TestBackupsOfReleases build each release that has no backup in testdata, and write one")
+var writeBackups = flag.Bool("write-backups", false, "let TestBackupsOfReleases write the backup of the last release, if testdata has none")
 
 // releasedBackup is what a release has written of a lab, in testdata/backups. Its key and the keys in it protect nothing else.
 type releasedBackup struct {
@@ -51,16 +51,17 @@ func (b releasedBackup) args() []string {
 // TestBackupsOfReleases checks and restores a backup of each release, without its binary.
 func TestBackupsOfReleases(t *testing.T) {
 	t.Parallel()
-	for _, commit := range releases["all"] {
+	for _, commit := range releases {
 		b := releasedBackup{
-			commit: commit, scheduled: commit != release, replicated: commit != release && commit != interimRelease,
-			registry: !slices.Contains([]string{release, interimRelease, release02}, commit),
-			local:    !slices.Contains([]string{release, interimRelease, release02, release03}, commit),
+			commit: commit, scheduled: isSince(commit, interimRelease), replicated: isSince(commit, release02),
+			registry: isSince(commit, release03), local: isSince(commit, release04),
 		}
 		t.Run(commit[:8], func(t *testing.T) {
-			if _, err := os.Stat(b.path("")); err != nil && !*writeBackups {
+			_, err := os.Stat(b.path(""))
+			if err != nil && (commit != lastRelease || !*writeBackups) {
 				t.Fatalf("%v: run this test with -write-backups", err)
-			} else if err != nil && !t.Run("write", b.write) {
+			}
+			if err != nil && !t.Run("write", b.write) {
 				return
 			}
 			t.Run("check", b.check)
@@ -78,32 +79,16 @@ func (b releasedBackup) write(t *testing.T) {
 	c.apply(t, "old", web("web", 1, "steady")+localClaim("own", "peer-1", ""))
 	c.kubectl(t, "-n", "old", "rollout", "status", "deployment/web")
 	c.in(t, "old", "own", "echo own >/data/state")
-	if b.registry {
-		c.says(t, "image", "push", "-n", "old", smallImage(t), "app:1")
-	}
-	written := t.TempDir()
-	if !b.scheduled {
-		passphrase := filepath.Join(written, "passphrase")
-		must(t, os.WriteFile(passphrase, []byte("test data\n"), 0o600))
-		c.says(t, "backup", filepath.Join(written, "cluster.backup"), "--passphrase-file", passphrase)
-		must(t, os.CopyFS(b.path(""), os.DirFS(written)))
-		return
-	}
+	c.says(t, "image", "push", "-n", "old", smallImage(t), "app:1")
 	location := enableBackups(t, c)
-	c.says(t, "set", "backup-keep", "1")
-	backUp := location.backUp
-	if b.local { // no further backup for the local volume: it would start a new chain, and the retention would delete this one
-		backUp = func(t *testing.T) { c.says(t, "backup", "create", "--wait") }
-	}
-	if b.replicated {
-		c.apply(t, "old", replicatedClaim("plain", "replicated", "64Mi", "")+holder("plain", onFirstPeer))
-		c.in(t, "old", "plain", "seq 20000 >/data/large; md5sum /data/large >/data/sum; echo full >/data/state")
-		backUp(t)
-		c.in(t, "old", "plain", "echo incremental >/data/state")
-		backUp(t)
-		if files := location.files(t, "*", "changes"); len(files) == 0 {
-			t.Fatal("the release wrote no incremental backup")
-		}
+	c.says(t, "set", "backup-retention", "1")
+	c.apply(t, "old", replicatedClaim("plain", "replicated", "64Mi", "")+holder("plain", onFirstPeer))
+	c.in(t, "old", "plain", "seq 20000 >/data/large; md5sum /data/large >/data/sum; echo full >/data/state")
+	c.says(t, "backup", "create", "--wait")
+	c.in(t, "old", "plain", "echo incremental >/data/state")
+	c.says(t, "backup", "create", "--wait")
+	if files := location.files(t, "*", "changes"); len(files) == 0 {
+		t.Fatal("the release wrote no incremental backup")
 	}
 	must(t, errors.Join(os.CopyFS(b.path("location"), os.DirFS(location.dir)), os.WriteFile(b.path("key"), []byte(read(t, location.key)), 0o600)))
 }
@@ -139,7 +124,7 @@ func (b releasedBackup) check(t *testing.T) {
 		}
 		return flat(string(out))
 	}
-	checked := offline("restore", "--check")
+	checked := offline("backup", "check")
 	if rows, names := b.lacks(); len(rows) > 0 {
 		wants(t, checked, append(rows, "can be restored, but WITHOUT the data of "+names+". Nothing was changed")...)
 	} else {
@@ -147,7 +132,7 @@ func (b releasedBackup) check(t *testing.T) {
 	}
 	if b.replicated {
 		wants(t, checked, "old/plain replicated")
-		wants(t, offline("volume", "backups", "-o", "json"), `"claim": "old/plain"`, `"type": "full"`, `"type": "incremental"`)
+		wants(t, offline("backup", "list-volumes", "-o", "json"), `"claim": "old/plain"`, `"type": "full"`, `"type": "incremental"`)
 	}
 }
 
@@ -158,7 +143,7 @@ func (b releasedBackup) restore(t *testing.T) {
 		return flat(must1(peer.Command(t.Context(), append(strings.Fields(line), more...)...))(t))
 	}
 	rows, _ := b.lacks()
-	wants(t, says("restore --name peer-1", b.args()...), rows...)
+	wants(t, says("backup restore-cluster --this-host --node-name peer-1", b.args()...), rows...)
 	must(t, peer.Boot(t.Context()))
 	says("image import", tools.image)
 	if password := says("get secret -n old hidden -o jsonpath={.data.password}"); password != "c3dvcmRmaXNo" {
@@ -178,7 +163,7 @@ func (b releasedBackup) restore(t *testing.T) {
 	if !b.scheduled {
 		location = location[:1]
 	}
-	out, err := peer.Command(t.Context(), append([]string{"volume", "restore", "--all", "--yes"}, location...)...)
+	out, err := peer.Command(t.Context(), append([]string{"backup", "restore-volume", "--all", "--yes"}, location...)...)
 	if (err == nil) != b.local {
 		t.Errorf("the restore of the volumes must fail exactly if one is missing: %v\n%s", err, out)
 	}

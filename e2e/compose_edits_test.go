@@ -1,52 +1,6 @@
 package e2e
 
-import (
-	"os"
-	"path/filepath"
-	"strings"
-	"testing"
-)
-
-const releasedCompose = `
-x-app: &app {image: "` + testImage + `", pull_policy: never}
-services:
-  db: {<<: *app, volumes: ["./data/db:/db", "rows:/rows", /cache]}
-  web: {<<: *app, volumes: ["./html:/html", "./db.conf:/etc/my.cnf"]}
-volumes: {rows: {}}
-`
-
-// TestComposeClientOfRelease03 continues a project that the client of version 0.3 deployed.
-func TestComposeClientOfRelease03(t *testing.T) {
-	t.Parallel()
-	files := map[string]string{"compose.yaml": releasedCompose, "html/index.html": "one", "db.conf": "[mysqld]\n"}
-	p := newProject(t, openCluster(t, 2), "released", files)
-	env := []string{"SHOAL_DATA_DIR=" + p.Peers[0].Dir, "HOME=" + p.Dir, "TMPDIR=" + os.TempDir()}
-	_, err := runProgram(t.Context(), p.Peers[0].Host, p.dir, env, peerOf(t, release03), "up", "--yes")
-	must(t, err)
-	p.shell(t, "db", "for dir in db rows cache; do echo $dir >/$dir/a; done")
-	claims := func() string {
-		return p.kubectl(t, "get", "pvc", "-n", p.name, "-o", "jsonpath={.items[*].metadata.uid}")
-	}
-	before := claims()
-
-	p.write(t, "html/index.html", "two")
-	p.write(t, "data/db/local", "from a local run")
-	p.write(t, "compose.yaml", strings.Replace(releasedCompose, "volumes: {rows",
-		`  backup: {<<: *app, volumes: ["./data:/src:ro"]}`+"\nvolumes: {rows", 1))
-	wants(t, p.peer(t, 0, "up --yes"), "the new conversion restarts them once: db (with downtime), web", "deployment/web (restarts)\n")
-	got := p.shell(t, "db", "cat /db/* /rows/a /cache/a") + p.shell(t, "backup", "cat /src/db/*") + p.shell(t, "web", "touch /html/a && cat /html/*")
-	if after := claims(); got != "db\nrows\ncache\ndb\ntwo" || after != before {
-		t.Errorf("the services see %q; the claims were %s, and are %s", got, before, after)
-	}
-	wants(t, p.shell(t, "web", "stat -c %n=%a /html/index.html /etc/my.cnf"), "/html/index.html=666", "/etc/my.cnf=664")
-	wants(t, p.peer(t, 0, "up"), "No changes", "warning: services.db.volumes: ./data/db is stored in the claim")
-
-	must(t, os.Mkdir(filepath.Join(p.dir, "deploy"), 0o755))
-	p.write(t, "deploy/compose.yaml", strings.ReplaceAll(releasedCompose, `"./`, `"../`))
-	must(t, os.Remove(filepath.Join(p.dir, "data/db/local")))
-	const moved = "up --yes -p released -f deploy/compose.yaml --allow other-origin"
-	wants(t, p.peer(t, 1, moved), "/db starts empty", "--allow empty-volume", "nothing was changed")
-}
+import "testing"
 
 // composeAwaitsURL replaces a working site by one that listens only on localhost, where its health check passes.
 func composeAwaitsURL(t *testing.T, first *project) {

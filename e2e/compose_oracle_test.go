@@ -18,7 +18,6 @@ import (
 
 	"shoal/cli/client/composecmd"
 	"shoal/sim/lab"
-	"shoal/sim/lab/faults"
 )
 
 // TestComposeAgreesWithDocker runs Docker Compose and Shoal side by side. They must agree, except where "Differences from Docker" in the manual
@@ -27,7 +26,7 @@ func TestComposeAgreesWithDocker(t *testing.T) {
 	t.Parallel()
 	checkListedDifferences(t)
 	wants(t, read(t, "../hack/tools/docker.sh"), "compose_version="+composecmd.DockerVersion+"\n")
-	c, daemon := openBesideDocker(t, tools.peer)
+	c, daemon := openBesideDocker(t)
 	// The same files and edits, deployed with `peer up`. It compares what the containers see.
 	t.Run("files", func(t *testing.T) {
 		docker, shoal := compareWithDocker(t, c, daemon, tools.peer)
@@ -43,8 +42,8 @@ func TestComposeAgreesWithDocker(t *testing.T) {
 	t.Run("sequences", func(t *testing.T) { compareSequences(t, newArena(t, c, daemon, tools.peer)) })
 }
 
-func openBesideDocker(t *testing.T, binary string) (*cluster, *dockerd) {
-	c := openClusterOf(t, lab.Config{Peers: 2, Binary: binary}, faults.Config{})
+func openBesideDocker(t *testing.T) (*cluster, *dockerd) {
+	c := openCluster(t, 2)
 	return c, startDockerd(t, c.Outside)
 }
 
@@ -81,47 +80,6 @@ func checkListedDifferences(t *testing.T) {
 	slices.Sort(observed)
 	if observed = slices.Compact(observed); !slices.Equal(listed, observed) {
 		t.Errorf("the manual lists the differences\n%q\nbut the test observes\n%q", listed, observed)
-	}
-}
-
-// TestComposeOracleFindsFaultsOfRelease04 shows that the sequences and the pipes notice what version 0.4 did wrong.
-func TestComposeOracleFindsFaultsOfRelease04(t *testing.T) {
-	t.Parallel()
-	binary := peerOf(t, release04)
-	c, daemon := openBesideDocker(t, binary)
-	var pipes sync.WaitGroup
-	defer pipes.Wait()
-	pipes.Go(func() {
-		docker, shoal := compareCommands(t, c, daemon, binary, pipesProject)
-		for _, name := range []string{"a full disk", "slow ends"} {
-			t.Logf("%s\nDocker: %s\n0.4:    %s", name, docker[name], shoal[name])
-			if docker[name] == shoal[name] {
-				t.Errorf("%s: no difference", name)
-			}
-		}
-	})
-	newArena(t, c, daemon, binary).playAll(t, fixedPlans(), func(p sequencePlan, played []string, err error) {
-		t.Log(err)
-		if err == nil || len(played) < len(p.steps) {
-			t.Errorf("%+v does not end with a difference", p)
-		}
-	})
-}
-
-// TestComposeOracleFindsReleasedFaults shows that the comparison notices what version 0.3 did wrong.
-func TestComposeOracleFindsReleasedFaults(t *testing.T) {
-	t.Parallel()
-	binary := peerOf(t, release03)
-	c, daemon := openBesideDocker(t, binary)
-	docker, shoal := compareWithDocker(t, c, daemon, binary)
-	for _, name := range []string{
-		"a writable directory with files", "a writable file", "the owner of an empty directory", "a private key", "a directory around another",
-		"127.0.0.11", "a bare name", "a container's name", "an import", "a file in a directory that was empty", "a network sysctl",
-	} {
-		t.Logf("%s\nDocker: %s\n0.3:    %s", name, docker[name], shoal[name])
-		if docker[name] == shoal[name] {
-			t.Errorf("%s: no difference", name)
-		}
 	}
 }
 
@@ -381,7 +339,7 @@ func (s *side) observe(observations []observation, into map[string]string) {
 // oracleSettle is how long a side gets for what must not happen: the import takes 6 s, and would be restarted within a second.
 const oracleSettle = 9 * time.Second
 
-// deploy runs `up` in the directories at once. A failure shows in the observations, so that a released version can be compared too.
+// deploy runs `up` in the directories at once. A failure shows in the observations, so that a client with a planted bug can be compared too.
 func (s *side) deploy(t *testing.T, step int, dirs ...string) string {
 	(&project{dir: s.dir}).write(t, ".env", fmt.Sprintf("STEP=%d\nPORT=%s\n", step, s.port))
 	outputs := make([]string, len(dirs))

@@ -52,7 +52,7 @@ const (
 	removedNetwork      = "a stopped service cannot start after `down` has removed the others and the network"
 )
 
-// writtenSequences are what projects' instructions say. Version 0.4 differs from Docker in the last step of each.
+// writtenSequences are what projects' instructions say.
 var writtenSequences = []sequencePlan{
 	{name: "profiles", steps: []string{"compose run --rm backup sh -c 'echo dump >/data/dump'", "compose down -v"}},
 	{name: "stopped-profile", steps: []string{"compose up -d backup worker", "compose stop backup", "compose restart"}},

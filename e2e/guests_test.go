@@ -336,34 +336,3 @@ func (g *guestLab) changeTrust(t *testing.T) {
 		t.Errorf("containers before:\n%s\nafter:\n%s", before, after)
 	}
 }
-
-// guestJoins lets an upgraded cluster admit a guest, and then refuse a peer of the release, which would not restrict the guest.
-func (u *upgrade) guestJoins(t *testing.T) {
-	token, err := u.Token(t.Context(), true)
-	must(t, err)
-	host, err := u.AddGuest()
-	must(t, err)
-	host.Binary = tools.peer // the lab's is the release
-	u.bootGuest(t, host, token)
-	u.invite(t, invited)
-	u.apply(t, invited, secretPod("own", host.Name))
-	wants(t, u.in(t, invited, "own", "cat /secret/key"), secretValue("own"))
-	u.answers(t, "the release's Service from the guest", host.Host, u.vip, "steady")
-	u.answers(t, "the guest's Service from a full peer", u.Peers[2].Host, u.serviceIP(t, invited, "own"), "own")
-
-	old, err := u.AddGuest()
-	must(t, err)
-	old.Binary = peerOf(t, release02)
-	trusted, err := u.Token(t.Context(), false)
-	must(t, err)
-	for _, token := range []string{trusted, token} {
-		fails(t, old, []string{"guest", "version"}, u.Peers[0].Address, "--token", token)
-		must(t, old.Wipe())
-	}
-	must(t, host.Kill())
-}
-
-// noGuestYet asks for a guest token while a peer of the release is left.
-func (u *upgrade) noGuestYet(t *testing.T) {
-	u.fails(t, []string{"token", "create", "--guest"}, u.Peers[len(u.Peers)-1].Name)
-}

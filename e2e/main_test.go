@@ -58,7 +58,7 @@ func testMain(m *testing.M) (int, error) {
 	if err := prepareTools(dir); err != nil {
 		return 1, err
 	}
-	for _, commit := range releases[*buildReleases] {
+	for _, commit := range builtReleases[*buildReleases] {
 		if _, err := cached("tools/released-peer.sh", commit); err != nil {
 			return 1, err
 		}

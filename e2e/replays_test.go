@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -104,18 +103,9 @@ func TestReplays(t *testing.T) {
 	}
 }
 
-func TestSingletonsBesideTheLastRelease(t *testing.T) { singletonsBeside(t, lastRelease) }
-
-func TestSingletonsBesideRelease05(t *testing.T) { singletonsBeside(t, release05) }
-
-func TestSingletonsBesideRelease04(t *testing.T) { singletonsBeside(t, release04) }
-
-func TestSingletonsBesideRelease03(t *testing.T) { singletonsBeside(t, release03) }
-
-// singletonsBeside holds invariant 15 during a rolling upgrade, with either version as the meta leader. The peers of 0.3 still kill what this
-// build would freeze, and a meta leader of 0.3 must not have its disk stalled.
-func singletonsBeside(t *testing.T, commit string) {
-	r := beginReplays(t, peerOf(t, commit))
+// TestSingletonsBesideTheLastRelease holds invariant 15 during a rolling upgrade, with either version as the meta leader.
+func TestSingletonsBesideTheLastRelease(t *testing.T) {
+	r := beginReplays(t, peerOf(t, lastRelease))
 	r.kinds = []string{"singleton"}
 	old, upgraded := r.Peers[:2], r.Peers[2:]
 	today := sameHost(upgraded[0])
@@ -123,15 +113,9 @@ func singletonsBeside(t *testing.T, commit string) {
 	if out, err := today.Command(t.Context(), "upgrade", "--here"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	polling.Until(t, often, soon, "a log search names the nodes of 0.3, and reads later ones", func(ctx context.Context) error {
+	polling.Until(t, often, soon, "a log search reads the nodes of the release", func(ctx context.Context) error {
 		_, err := today.Command(ctx, "logs", "-A")
-		if commit != release03 {
-			return err
-		}
-		if err == nil || strings.Count(err.Error(), "is too old") != len(old) {
-			return fmt.Errorf("the search ends with %v", err)
-		}
-		return nil
+		return err
 	})
 	for _, test := range []struct {
 		name             string

@@ -209,7 +209,7 @@ func (a *upgradedApp) undo(t *testing.T) {
 }
 
 func (a *upgradedApp) replace(t *testing.T) {
-	a.succeeds(t, "setup --replace --yes"+overSSH+"root@a root@x", "claim shop/local moves to x", "Host a has left the cluster")
+	a.succeeds(t, "node replace --yes"+overSSH+"root@a root@x", "claim shop/local moves to x", "Host a has left the cluster")
 	a.host("a").cutPower(t)
 	a.works(t)
 	a.isHealthy(t, testedVersion, "b", "c", "edge", "x")
@@ -227,7 +227,7 @@ func (a *upgradedApp) restore(t *testing.T, backup appBackup, onto string, destr
 		a.users.avoid(a.host(name))
 		a.host(name).cutPower(t)
 	}
-	out, err := a.operate(t, fmt.Sprintf("setup%s--restore %s --key-file ../backup.key --at %s root@%s --guest root@%[4]s-guest",
+	out, err := a.operate(t, fmt.Sprintf("backup restore-cluster%s%s --key-file ../backup.key --at %s root@%s --guest root@%[4]s-guest",
 		overSSH, drillBucket, backup.at.Format(time.RFC3339Nano), onto), "")
 	must(t, err)
 	wants(t, out, "-guest is node edge", "All workloads are ready.")

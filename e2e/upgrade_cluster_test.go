@@ -3,8 +3,10 @@ package e2e
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -31,17 +33,14 @@ func (u *upgrade) roll(t *testing.T) {
 		}))
 	}
 
-	u.rollBroken(t, testedVersion)
-
 	ns := u.namespace(t, "rolled")
 	u.apply(t, ns, replicatedClaim("writer", "replicated", "16Mi", "")+strings.Replace(holder("writer", "tolerations: [{operator: Exists}]"),
 		"volumeMounts:",
 		`command: [sh, -ec, "while true; do echo line >>/data/file; sync /data/file; sleep 0.05; done"], volumeMounts:`, 1))
 	writer := identities([]corev1.Pod{*u.podIs(t, ns, "writer", "ready", ready)})
 	u.volumeIs(t, ns+"/writer", "Healthy")
-	_, err := u.Peers[0].Command(t.Context(), "upgrade", filepath.Join(filepath.Dir(tools.peer), "e2e"))
-	wants(t, fmt.Sprint(err), "it is too old", "copy of a volume", "nothing was changed")
 
+	u.rollBroken(t, testedVersion)
 	u.rollOut(t, newerPeer(t), newerVersion)
 	for _, user := range users {
 		user.end(t, "while programs were replaced")
@@ -59,7 +58,7 @@ func (u *upgrade) roll(t *testing.T) {
 
 // rollBroken tries to upgrade a cluster that runs a version to a binary that does not start.
 func (u *upgrade) rollBroken(t *testing.T, running string) {
-	out, err := u.Peers[0].Command(t.Context(), "upgrade", filepath.Join(filepath.Dir(tools.peer), "e2e"))
+	out, err := u.Peers[0].Command(t.Context(), "upgrade", brokenPeer(t))
 	if err == nil {
 		t.Fatalf("a broken binary was accepted:\n%s", out)
 	}
@@ -76,6 +75,16 @@ func (u *upgrade) rollOut(t *testing.T, binary, version string) {
 	t.Log(out)
 	wants(t, out, "All 3 hosts run the new binary")
 	awaitStatus(t, u.Peers[0], "the newer version runs everywhere", versions(version))
+}
+
+// brokenPeer is a binary that describes itself as the peer under test does, and does not start.
+func brokenPeer(t *testing.T) string {
+	var about bytes.Buffer
+	must(t, json.Compact(&about, must1(exec.CommandContext(t.Context(), tools.peer, "version", "-o", "json").Output())(t)))
+	program := read(t, filepath.Join(filepath.Dir(tools.peer), "e2e")) + "\n" + strings.ReplaceAll(about.String(), testedVersion, "broken")
+	path := filepath.Join(t.TempDir(), "peer")
+	must(t, os.WriteFile(path, []byte(program), 0o755))
+	return path
 }
 
 var newerVersion = strings.Replace(testedVersion, "under", "after", 1)

@@ -3,34 +3,29 @@ package e2e
 import (
 	"encoding/json"
 	"maps"
+	"os"
 	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"shoal/internal/testkit/doctest"
 	upgrades "shoal/peer/maintenance/upgrade"
 )
 
-// TestReleasedCommandLines: whatever could be said to the released peer can be said to today's: commands, flags, variables of the environment
-// and arguments. The keys of configuration files are flags by name.
+// TestReleasedCommandLines checks that today's peer takes what the last release teaches. Its help teaches commands, flags, variables of the
+// environment and arguments, and the examples of its manual teach commands and flags. A name that is listed only as an alias may go.
 func TestReleasedCommandLines(t *testing.T) {
 	t.Parallel()
-	today := map[string]command{}
+	today, released := map[string]command{}, map[string]command{}
 	learn(t, tools.peer, today)
-	learn(t, tools.peer, today, "backup", "to-file") // the hidden default command, which takes what follows `peer backup`
-	today["backup"] = today["backup to-file"]
-	for _, hidden := range []string{
-		"backups", "backups list", "backups make", "backups key", "reboot", "restore", "volume backups", "volume restore",
-	} {
-		learn(t, tools.peer, today, strings.Fields(hidden)...)
-	}
-	for _, commit := range []string{release, release02, release03, release04, release05, lastRelease} {
-		t.Run(commit[:8], func(t *testing.T) { checkCommandLines(t, peerOf(t, commit), today) })
-	}
+	learn(t, peerOf(t, lastRelease), released)
+	t.Run("help", func(t *testing.T) { checkHelp(t, released, today) })
+	t.Run("manual", func(t *testing.T) { checkManual(t, today) })
 }
 
-// TestReleasedFormats checks that a released peer accepts today's binary as its upgrade: it compares formats by name.
+// TestReleasedFormats checks that the last release accepts today's binary as its upgrade: it compares formats by name.
 func TestReleasedFormats(t *testing.T) {
 	t.Parallel()
 	formats := func(t *testing.T, peer string) upgrades.Formats {
@@ -43,25 +38,18 @@ func TestReleasedFormats(t *testing.T) {
 		}
 		return version.Formats
 	}
-	today := formats(t, tools.peer)
-	for _, commit := range []string{interimRelease, release02, release03, release04, release05, lastRelease} {
-		t.Run(commit[:8], func(t *testing.T) {
-			released := formats(t, peerOf(t, commit))
-			for name := range released {
-				if _, known := today[name]; !known {
-					t.Errorf("the format %q is gone", name)
-				}
-			}
-			if err := today.Follows(released); err != nil {
-				t.Errorf("today's binary cannot follow: %v", err)
-			}
-		})
+	today, released := formats(t, tools.peer), formats(t, peerOf(t, lastRelease))
+	for name := range released {
+		if _, known := today[name]; !known {
+			t.Errorf("the format %q is gone", name)
+		}
+	}
+	if err := today.Follows(released); err != nil {
+		t.Errorf("today's binary cannot follow: %v", err)
 	}
 }
 
-func checkCommandLines(t *testing.T, peer string, today map[string]command) {
-	released := map[string]command{}
-	learn(t, peer, released)
+func checkHelp(t *testing.T, released, today map[string]command) {
 	if len(released) < 50 || !released["join"].takes["--token="] || !released["token create"].takes["-q"] || !released["status"].takes["$SHOAL_DATA_DIR"] {
 		t.Fatalf("the released help was not understood: %v", released)
 	}
@@ -83,6 +71,59 @@ func checkCommandLines(t *testing.T, peer string, today map[string]command) {
 	}
 }
 
+// checkManual looks up the command and the long flags of each example in the manual of the last release.
+func checkManual(t *testing.T, today map[string]command) {
+	manual := t.TempDir()
+	must(t, run("..", "bash", "-o", "pipefail", "-c", `git archive "$0" README.md docs | tar -x -C "$1"`, lastRelease, manual))
+	checked := 0
+	for _, page := range doctest.Pages(t, os.DirFS(manual)) {
+		for _, line := range page.Code {
+			words := doctest.Words(line.Text)
+			if len(words) < 2 || words[0] != "peer" || strings.HasPrefix(words[1], "-") {
+				continue
+			}
+			checked++
+			name, rest := commandIn(words[1:], today)
+			if name == "" || today[name].isGroup && len(rest) > 0 && !strings.HasPrefix(rest[0], "-") {
+				t.Errorf("%s: the command of `%s` is gone", line.At, strings.TrimSpace(line.Text))
+				continue
+			}
+			for _, flag := range today[name].unlisted(rest) {
+				if !takesHiddenFlag(t, name, flag) && !takesHiddenFlag(t, name, flag+"=") {
+					t.Errorf("%s: peer %s does not take %s any more", line.At, name, flag)
+				}
+			}
+		}
+	}
+	if checked < 200 {
+		t.Errorf("only %d examples were found", checked)
+	}
+}
+
+// commandIn splits the words of a command line after the longest command that they begin with.
+func commandIn(words []string, commands map[string]command) (name string, rest []string) {
+	for n := len(words); n > 0; n-- {
+		name = strings.Join(words[:n], " ")
+		if _, exists := commands[name]; exists {
+			return name, words[n:]
+		}
+	}
+	return "", words
+}
+
+// unlisted returns the long flags among the words that the command's help does not list.
+func (c command) unlisted(words []string) (flags []string) {
+	for _, word := range words {
+		if word == "--" || c.takes == nil {
+			break
+		}
+		if flag, _, _ := strings.Cut(word, "="); strings.HasPrefix(flag, "--") && !c.takes[flag] && !c.takes[flag+"="] {
+			flags = append(flags, flag)
+		}
+	}
+	return flags
+}
+
 // takesHiddenFlag reports whether today's peer parses a flag that its help no longer lists. An unknown flag is an error, even with --help.
 func takesHiddenFlag(t *testing.T, command, flag string) bool {
 	if strings.HasSuffix(flag, "=") {
@@ -94,13 +135,13 @@ func takesHiddenFlag(t *testing.T, command, flag string) bool {
 
 // command is what the help of one says.
 type command struct {
-	takes       map[string]bool // flags, with an equals sign if they have a value, and variables of the environment
+	takes       map[string]bool // flags, with an equals sign if they have a value, and variables of the environment; nil for kubectl's verbs
 	least, most int             // arguments
+	isGroup     bool            // it has commands below it
 }
 
 var (
 	helpFlag     = regexp.MustCompile(`^ +(?:(-\w), +)?--(\[no-\])?([\w-]+)(=?)`)
-	helpAlias    = regexp.MustCompile(`Alias:\s+(--[\w-]+)`)
 	helpVariable = regexp.MustCompile(`\$SHOAL_\w+`)
 	helpCommand  = regexp.MustCompile(`^  ([a-z][a-z-]*(?: [a-z][a-z-]*)*)(?:  |$)`)
 	helpArgument = regexp.MustCompile(`(\[?)<[\w-]+>( \.\.\.)?`)
@@ -115,6 +156,7 @@ func learn(t *testing.T, peer string, into map[string]command, path ...string) {
 	}
 	c := command{takes: map[string]bool{}}
 	usage, rest, _ := strings.Cut(string(out), "\n\n")
+	c.isGroup = strings.Contains(usage, "<command>")
 	usage = strings.Replace(usage, "<command>", "", 1)
 	for _, argument := range helpArgument.FindAllStringSubmatch(usage, -1) {
 		if argument[1] == "" {
@@ -128,7 +170,7 @@ func learn(t *testing.T, peer string, into map[string]command, path ...string) {
 	for _, variable := range helpVariable.FindAllString(rest, -1) {
 		c.takes[variable] = true
 	}
-	section, flagHelp, valueMark := "", "", ""
+	section := ""
 	for line := range strings.Lines(rest) {
 		line = strings.TrimRight(line, "\n")
 		if line != "" && line[0] != ' ' {
@@ -137,17 +179,12 @@ func learn(t *testing.T, peer string, into map[string]command, path ...string) {
 		}
 		if flag := helpFlag.FindStringSubmatch(line); section == "Flags:" && flag != nil {
 			c.takes["--"+flag[3]+flag[4]] = true
-			flagHelp, valueMark = "", flag[4]
 			if flag[1] != "" {
 				c.takes[flag[1]] = true
 			}
 			if flag[2] != "" {
 				c.takes["--no-"+flag[3]] = true
 			}
-		}
-		flagHelp += line // a flag's help wraps over several lines
-		for _, alias := range helpAlias.FindAllStringSubmatch(flagHelp, -1) {
-			c.takes[alias[1]+valueMark] = true
 		}
 		below := helpCommand.FindStringSubmatch(line)
 		switch {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -23,87 +22,35 @@ import (
 	"shoal/sim/lab/faults"
 )
 
-// upgraded is the namespace of the workloads that must not notice anything.
-const upgraded = "upgraded"
+// The namespaces of the workloads that must not notice anything.
+const (
+	upgraded  = "upgraded"
+	resolving = "resolving"
+)
 
-// TestUpgrade replaces the released peer by today's on one host after another, each on the data directory that it finds. Meanwhile users write,
-// read, watch and ask a Service, and none of them may notice. Then all peers get a newer program with one command, and the release's backup is
-// restored. The steps share one lab and build on one another, so the first failure ends it. It runs without other clusters beside it: a node
-// that could not renew its lease for some seconds would end pods.
-func TestUpgrade(t *testing.T) {
-	c := openClusterOf(t, lab.Config{Peers: 3, Binary: releasedPeer(t)}, faults.Config{})
+// TestUpgradeOfTheLastRelease upgrades a cluster with one command of the release: first to a build that does not start, then to this one.
+// Meanwhile users write, read, watch, resolve names and ask a Service. No request may fail, and no container may restart. Then this version
+// does the same to its successor, and restores the release's backup.
+//
+// The steps share one lab and build on one another, so the first failure ends it. It runs without other clusters beside it: a node that could
+// not renew its lease for some seconds would end pods.
+func TestUpgradeOfTheLastRelease(t *testing.T) {
+	c := openClusterOf(t, lab.Config{Peers: 3, Binary: peerOf(t, lastRelease)}, faults.Config{})
 	awaitShards(t, c.Peers[0], 3, 0)
 	u := &upgrade{cluster: c, whole: t, recording: recordDir(t), backup: filepath.Join(c.Dir, "backup")}
-	steps := []step{{"the release has work to do", u.begin}}
-	for n, peer := range c.Peers {
-		steps = append(steps, step{peer.Name + " is replaced", func(t *testing.T) {
-			u.replace(t, n)
-			u.unnoticed(t, n+1)
-		}})
-	}
-	steps = append(steps, step{"nobody has noticed", u.end}, step{"a newer version is rolled out", u.roll},
-		step{"the release's backup is restored", u.restore})
-	u.takeSteps(t, steps)
-}
-
-func TestUpgradeOfTheLastRelease(t *testing.T) { upgradeWithOneCommand(t, lastRelease) }
-
-func TestUpgradeOfRelease05(t *testing.T) { upgradeWithOneCommand(t, release05) }
-
-func TestUpgradeOfRelease04(t *testing.T) { upgradeWithOneCommand(t, release04) }
-
-func TestUpgradeOfRelease03(t *testing.T) { upgradeWithOneCommand(t, release03) }
-
-// upgradeWithOneCommand upgrades the whole cluster with one command of the release, as the changelog prescribes: first to a build that does
-// not start, then to this one. The clients' guarantees are those of TestUpgrade.
-func upgradeWithOneCommand(t *testing.T, commit string) {
-	c := openClusterOf(t, lab.Config{Peers: 3, Binary: peerOf(t, commit)}, faults.Config{})
-	awaitShards(t, c.Peers[0], 3, 0)
-	u := &upgrade{cluster: c, whole: t, recording: recordDir(t), backup: filepath.Join(c.Dir, "backup")}
-	steps := []step{
+	u.takeSteps(t, []step{
 		{"the release has work to do", u.deploy},
-		{"a broken build is rolled back", func(t *testing.T) { u.rollBroken(t, commit[:7]) }},
+		{"a broken build is rolled back", func(t *testing.T) { u.rollBroken(t, lastRelease[:7]) }},
+		{"users begin", u.use},
+		{"one host runs this version beside the release, and goes back", u.tryOneHost},
 		{"all hosts are upgraded", func(t *testing.T) {
-			u.use(t)
 			u.rollOut(t, tools.peer, testedVersion)
 			u.unnoticed(t, len(c.Peers))
 		}},
 		{"nobody has noticed", u.end},
-	}
-	if commit == release06 {
-		// The broken build cannot take over sockets, so DNS pauses in that step.
-		steps = slices.Insert(steps, 2, step{"a pod resolves through an upgrade and a rollback", u.keepResolving})
-		steps = append(steps, step{"port 53 is free", u.port53IsFree})
-	}
-	u.takeSteps(t, append(steps, step{"the release's backup is restored", u.restore}))
-}
-
-func TestUpgradeOfRelease02(t *testing.T) { upgradeFrom(t, release02) }
-
-func TestUpgradeOfTheInterimRelease(t *testing.T) { upgradeFrom(t, interimRelease) }
-
-// upgradeFrom is shorter than TestUpgrade: it checks the cluster once, when all peers are upgraded.
-func upgradeFrom(t *testing.T, commit string) {
-	c := openClusterOf(t, lab.Config{Peers: 3, Binary: peerOf(t, commit)}, faults.Config{})
-	awaitShards(t, c.Peers[0], 3, 0)
-	u := &upgrade{cluster: c, whole: t, recording: recordDir(t), backup: filepath.Join(c.Dir, "backup")}
-	steps := []step{
-		{"the release has work to do", u.begin},
-		{"all hosts are upgraded", func(t *testing.T) {
-			for n := range c.Peers {
-				if n == len(c.Peers)-1 {
-					u.noGuestYet(t)
-				}
-				u.replace(t, n)
-			}
-			u.unnoticed(t, len(c.Peers))
-		}},
-		{"nobody has noticed", u.end},
-	}
-	if commit == release02 {
-		steps = append(steps, step{"a guest joins", u.guestJoins})
-	}
-	u.takeSteps(t, append(steps, step{"the release's backup is restored", u.restore}))
+		{"a newer version is rolled out", u.roll},
+		{"the release's backup is restored", u.restore},
+	})
 }
 
 // step is a part of an upgrade.
@@ -145,11 +92,6 @@ func (u *upgrade) through(n int, request func(peer int) error) error {
 	return nil
 }
 
-func (u *upgrade) begin(t *testing.T) {
-	u.deploy(t)
-	u.use(t)
-}
-
 // deploy creates the workloads, and backs up the cluster.
 func (u *upgrade) deploy(t *testing.T) {
 	for n := range u.Peers {
@@ -176,7 +118,7 @@ func (u *upgrade) deploy(t *testing.T) {
 	if u.settings, err = u.Peers[2].Command(t.Context(), "set"); err != nil || len(settingValues(u.settings)) < 3 {
 		t.Fatalf("%s: %v", u.settings, err)
 	}
-	if _, err := u.Peers[2].Command(t.Context(), "backup", u.backup); err != nil {
+	if _, err := u.Peers[2].Command(t.Context(), "backup", "create", u.backup); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -185,6 +127,7 @@ func (u *upgrade) deploy(t *testing.T) {
 func (u *upgrade) use(t *testing.T) {
 	near := u.serviceIP(t, upgraded, "near")
 	u.count(t)
+	u.keepResolving(t)
 	for n, peer := range u.Peers {
 		u.watchers = append(u.watchers, u.watchCounters(t, n))
 		// Also while the peer of this very host is away. Between hosts traffic pauses then, where the kernel has no WireGuard.
@@ -195,6 +138,22 @@ func (u *upgrade) use(t *testing.T) {
 			return err
 		}))
 	}
+}
+
+// keepResolving starts a pod that logs each lookup, on the host that changes its version most often.
+func (u *upgrade) keepResolving(t *testing.T) {
+	u.kubectl(t, "create", "namespace", resolving)
+	pod := sh("client", "while :; do e2e resolve kubernetes.default.svc.cluster.local. || echo FAILED; sleep 1; done")
+	u.apply(t, resolving, pod+"  nodeName: "+u.Peers[1].Name+"\n")
+	u.podIs(t, resolving, "client", "ready", ready)
+}
+
+// endResolving stops the pod of keepResolving, none of whose lookups may have failed.
+func (u *upgrade) endResolving(t *testing.T) {
+	if log := u.kubectl(t, "logs", "-n", resolving, "client"); strings.Contains(log, "FAILED") || strings.Count(log, "10.96.0.1\n") < 2 {
+		t.Errorf("the pod has resolved:\n%s", log)
+	}
+	u.kubectl(t, "delete", "pod", "-n", resolving, "client", "--wait=false")
 }
 
 // withClaim gives each pod of a recorded StatefulSet a volume of its own.
@@ -211,19 +170,22 @@ func (u *upgrade) steady(t *testing.T) string {
 	return identities(append(u.readyPods(t, soon, upgraded, "app=web", 3), u.readyPods(t, soon, upgraded, "app=db", 3)...))
 }
 
-// replace puts today's peer in the place of the released one, which takes no program from others.
-func (u *upgrade) replace(t *testing.T, n int) {
+// tryOneHost runs this version on one host, and then the release again. That is what an automatic rollback does to a version that has
+// started, and has opened the data directory, but does not become healthy.
+func (u *upgrade) tryOneHost(t *testing.T) {
+	released := u.Peers[1].Binary
+	u.restartAs(t, 1, tools.peer)
+	u.unnoticed(t, 1)
+	u.restartAs(t, 1, released)
+	awaitStatus(t, u.Peers[1], "the release runs everywhere", versions(lastRelease[:7]))
+}
+
+func (u *upgrade) restartAs(t *testing.T, n int, binary string) {
 	u.inUse[n].Lock()
 	defer u.inUse[n].Unlock()
-	today := sameHost(u.Peers[n])
-	today.Binary = tools.peer
-	ctx, cancel := context.WithTimeout(t.Context(), 2*soon)
-	defer cancel()
-	out, err := today.Command(ctx, "upgrade", "--here")
-	if err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	t.Log(out)
+	must(t, u.Peers[n].Stop(t.Context()))
+	u.Peers[n].Binary = binary
+	u.back(t, u.Peers[n])
 }
 
 // unnoticed checks a cluster of which so many peers were replaced: each peer takes writes that all others show, by the commands of its own
@@ -245,12 +207,6 @@ func (u *upgrade) unnoticed(t *testing.T, replaced int) {
 			t.Errorf("its program says %v %s", err, out)
 		}
 		u.everyPodAnswers(t, peer)
-	}
-	if replaced == 1 { // not all can follow yet
-		if _, err := u.Peers[0].Command(t.Context(), "rotate", "gossip"); err == nil ||
-			!strings.Contains(err.Error(), "(version "+release[:7]+") cannot take other keys") {
-			t.Errorf("with peers of the release, a key is replaced: %v", err)
-		}
 	}
 	name := fmt.Sprintf("placed-%d", replaced)
 	u.apply(t, upgraded, web(name, 3, name))
@@ -300,6 +256,7 @@ func (u *upgrade) end(t *testing.T) {
 	for _, w := range u.watchers {
 		w.end(t, u.counters)
 	}
+	u.endResolving(t)
 	u.awaitLogs(t, "logs --grep serving -n "+upgraded, "| serving") // of pods that the release started
 	for name, value := range settingValues(u.settings) {
 		out, err := u.Peers[2].Command(t.Context(), "set", name)
@@ -336,7 +293,7 @@ func (u *upgrade) restore(t *testing.T) {
 		t.Fatal(err)
 	}
 	fresh.Binary = tools.peer
-	out, err := fresh.Command(t.Context(), "restore", "--name", fresh.Name, u.backup)
+	out, err := fresh.Command(t.Context(), "backup", "restore-cluster", u.backup, "--this-host", "--node-name", fresh.Name)
 	if err != nil {
 		t.Fatalf("%v %s", err, out)
 	}
@@ -358,7 +315,7 @@ func (u *upgrade) restore(t *testing.T) {
 	}
 	u.readyPods(t, 2*soon, upgraded, "app=web", 3)
 	u.answers(t, "the restored Service", fresh.Host, u.vip, "steady")
-	if out, err = fresh.Command(t.Context(), "volume", "restore", "--all", u.backup, "--yes"); err == nil {
+	if out, err = fresh.Command(t.Context(), "backup", "restore-volume", "--all", u.backup, "--yes"); err == nil {
 		t.Error("the restore does not say that volumes are missing")
 	}
 	wants(t, out, "Missing:", "claim "+upgraded+"/data-db-0: ")

@@ -45,36 +45,16 @@ func TestVolumeBackups(t *testing.T) {
 
 func TestVolumesOfTheLastRelease(t *testing.T) {
 	t.Parallel()
-	released, current := openVolumesOf(t, lastRelease)
+	released, current := openReleasedVolumes(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	must(t, rig.Drill(ctx, released, current))
 }
 
-func TestVolumesOfRelease05(t *testing.T) {
-	t.Parallel()
-	openVolumesOf(t, release05)
-}
-
-func TestVolumesOfRelease04(t *testing.T) {
-	t.Parallel()
-	openVolumesOf(t, release04)
-}
-
-func TestVolumesOfRelease03(t *testing.T) {
-	t.Parallel()
-	openVolumesOf(t, release03)
-}
-
-func TestVolumesOfRelease02(t *testing.T) {
-	t.Parallel()
-	openVolumesOf(t, release02)
-}
-
-// openVolumesOf opens and restores what a release wrote: plain and encrypted volumes, and their backup chains. It returns copies of the
-// release's volume server and of this build's.
-func openVolumesOf(t *testing.T, commit string) (released, current string) {
-	b := enableBackups(t, openClusterOf(t, lab.Config{Peers: 2, Binary: peerOf(t, commit)}, faults.Config{}))
+// openReleasedVolumes opens and restores what the last release wrote: plain and encrypted volumes, and their backup chains. It returns copies
+// of the release's volume server and of this build's.
+func openReleasedVolumes(t *testing.T) (released, current string) {
+	b := enableBackups(t, openClusterOf(t, lab.Config{Peers: 2, Binary: peerOf(t, lastRelease)}, faults.Config{}))
 	const ns = "old"
 	claims, pods := []string{"plain", "vault"}, holder("plain", "")+holder("vault", "")
 	b.kubectl(t, "create", "namespace", ns)
@@ -92,33 +72,18 @@ func openVolumesOf(t *testing.T, commit string) (released, current string) {
 	b.backUp(t)
 	inBoth("echo incremental >/data/state")
 	b.backUp(t)
-	if commit != release02 && commit != release03 {
-		b.says(t, "backup", "create", "--wait") // also for the local volume
-	}
+	b.says(t, "backup", "create", "--wait") // also for the local volume
 	inBoth("echo newest >/data/state; sync")
 	if files := b.files(t, "*", "changes"); len(files) < 2 {
 		t.Fatalf("the release wrote the incremental backups %v", files)
 	}
-	checked := must1(exec.CommandContext(t.Context(), tools.peer, "restore", "--check", "--key-file", b.key, b.dir).CombinedOutput())(t)
-	if commit == release02 || commit == release03 {
-		wants(t, flat(string(checked)), "did not back up local volumes", "can be restored, but WITHOUT the data of old/own")
-	} else {
-		wants(t, flat(string(checked)), "old/own local", "The backup is whole and can be restored")
-	}
+	checked := must1(exec.CommandContext(t.Context(), tools.peer, "backup", "check", "--key-file", b.key, b.dir).CombinedOutput())(t)
+	wants(t, flat(string(checked)), "old/own local", "The backup is whole and can be restored")
 	released = copyVolumeServer(t, b.Peers[0])
-	for n, peer := range b.Peers {
+	for _, peer := range b.Peers {
 		peer.Binary = tools.peer
 		_, err := peer.Command(t.Context(), "upgrade", "--here")
 		must(t, err)
-		if n == 0 && commit == release02 {
-			polling.Until(t, often, soon, "a passphrase change waits for the upgrade of peer-2", func(ctx context.Context) error {
-				_, err := peer.Command(ctx, "volume", "passphrase", ns+"/vault", "--passphrase-file", b.key)
-				if err == nil || !strings.Contains(err.Error(), "peer-2 runs version 0.2") {
-					return fmt.Errorf("it says %v", err)
-				}
-				return nil
-			})
-		}
 	}
 	b.stop(t, ns, claims...)
 	b.apply(t, ns, pods)

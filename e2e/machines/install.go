@@ -15,7 +15,7 @@ import (
 )
 
 // release is the commit of the last release, from which users upgrade.
-const release = "5825ebf0e1907aac3b5f71e5b874fef32f747d9b"
+const release = "e87ba6d27a0735d823511a6fdb3129898cf80764"
 
 // traces lists everything on a host that a peer may have left.
 const traces = `for place in /etc /usr /opt /root /run /var/lib /var/log; do

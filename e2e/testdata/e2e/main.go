@@ -14,10 +14,12 @@
 //	e2e report ADDRESS NAME DIR... append numbered rows to a file in each DIR, also for two seconds after SIGTERM, and post them to ADDRESS
 //	e2e nameserver   answer every question on port 53, over TCP and UDP, with the address $ANSWER
 //	e2e webhook DIR  admit pods on 8443 with the certificate in DIR, and annotate each with the API's responses for its owner and claims
-//	e2e version      say the version as a peer does, and then fail as everything else: a peer that does not start
+//	e2e version      say the version as a peer does, and then fail as everything else: a peer that does not start. With -o json,
+//	                 print the line that a test has appended to this binary
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -52,6 +54,12 @@ func run(args []string) error {
 	switch {
 	case len(args) == 1 && args[0] == "version":
 		_, err := fmt.Println("shoal broken (for tests)")
+		return err
+	case len(args) == 3 && args[0] == "version":
+		self, err := os.ReadFile("/proc/self/exe")
+		if err == nil {
+			_, err = fmt.Printf("%s\n", self[bytes.LastIndexByte(self, '\n')+1:])
+		}
 		return err
 	case len(args) == 1 && args[0] == "pause":
 		<-ctx.Done()
