@@ -32,6 +32,7 @@ import (
 	"shoal/peer/api"
 	"shoal/peer/daemon/bootstrap"
 	"shoal/peer/daemon/config"
+	"shoal/peer/daemon/migrations"
 	"shoal/peer/health/crashlog"
 	"shoal/peer/leader/meta"
 	"shoal/peer/maintenance"
@@ -188,6 +189,9 @@ func (b *base) run(ctx context.Context, p role, life *lifecycle, socket net.List
 	outerGroup, outerCtx := errgroup.WithContext(outerCtx)
 
 	err := p.open(outerCtx, outerGroup)
+	if err == nil { // a start that is refused has ended by now, and has migrated nothing
+		err = migrations.DataDirectory(b.Config.Dir())
+	}
 	if err == nil {
 		innerGroup, innerCtx := errgroup.WithContext(ctx)
 		stop := context.AfterFunc(outerCtx, cancel) // stop the inner layer if the outer one fails

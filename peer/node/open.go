@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/consensus/bugs"
+	"shoal/peer/host/datadir"
 	"shoal/peer/state/feed"
 	"shoal/peer/transport"
 	"shoal/placement/replvol"
@@ -74,7 +75,7 @@ func openBase(ctx context.Context, cfg Config) (*base, error) {
 		g.client.guest = &guestClient{Feeder: cfg.Feeder, stream: cfg.Host, lastRead: openLastRead(filepath.Join(g.dir(), "objects.json"), cfg.Log)}
 		neighbours = nil // otherwise a guest could get a private image by knowing only its layers' digests
 	}
-	smallReserve, err := keepsSmallReserve(g.dir())
+	smallReserve, err := datadir.Dir(cfg.DataDir).Has(datadir.SmallReserve)
 	if err != nil {
 		return nil, err
 	}

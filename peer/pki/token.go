@@ -97,7 +97,7 @@ func HashOfToken(id, secret string) string {
 // TokenRecord is what the cluster knows about a token.
 type TokenRecord struct {
 	ID          string
-	Secret      string // as peers of b140048 store it; otherwise Hash is set
+	Secret      string // set in place of Hash in Kubernetes' own form of a bootstrap token
 	Hash        string
 	Expires     time.Time // zero: never
 	Description string

@@ -31,9 +31,9 @@ type Allocation struct {
 	Owner
 	// Sharers are the further owners, in the order in which they came.
 	Sharers []Owner `json:"sharers,omitempty"`
-	// Checked is false in an allocation of 0.6, which read no annotations.
+	// Checked is set in every allocation that Assign returns. released.go converts the others.
 	Checked bool `json:"checked,omitempty"`
-	// Ignored is the other address that the Owner's annotation requested when such an allocation was checked. Clients may depend on the
+	// Ignored is the other address that the Owner's annotation requested when the allocation was converted. Clients may depend on the
 	// allocated address by then, so only a different request moves the Owner.
 	Ignored string `json:"ignored,omitempty"`
 }

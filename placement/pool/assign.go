@@ -142,6 +142,7 @@ func (s State) assign(plan *Plan, other State) {
 		a.claims[c.Owner] = c
 		a.wished[c.Wish] = true
 	}
+	a.Taken = convertReleased(s.Taken, a.claims) // s.Taken stays as it is stored, so the plan writes what was converted
 	for _, address := range slices.SortedFunc(maps.Keys(s.Taken), netip.Addr.Compare) {
 		a.keep(address)
 	}
@@ -188,13 +189,8 @@ func (a *assigner) keep(address netip.Addr) {
 		a.kept[owner] = address
 		staying = append(staying, owner)
 	}
-	if len(staying) > 0 {
-		wish := a.claims[allocation.Owner].Wish
-		if wish == address.String() || allocation.Checked && wish != allocation.Ignored {
-			wish = ""
-		}
-		allocation.Checked = true
-		allocation.Ignored = wish
+	if wish := a.claims[allocation.Owner].Wish; wish == address.String() || wish != allocation.Ignored {
+		allocation.Ignored = ""
 	}
 	a.allocations[address] = allocation
 }
@@ -218,7 +214,7 @@ func (a *assigner) swaps(address netip.Addr) bool {
 		allocation := a.Taken[at]
 		claim := a.claims[allocation.Owner]
 		wish, err := netip.ParseAddr(claim.Wish)
-		if err != nil || len(allocation.Sharers) > 0 || !allocation.Checked || allocation.Ignored == claim.Wish || a.refusal(wish) != "" {
+		if err != nil || len(allocation.Sharers) > 0 || allocation.Ignored == claim.Wish || a.refusal(wish) != "" {
 			return false
 		}
 		if wish == address {

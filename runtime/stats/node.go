@@ -52,7 +52,7 @@ type HostConfig struct {
 	Proc, Sys string              // roots of these file systems; default /proc and /sys
 	Etc       string              // default /etc
 	Logger    *slog.Logger        // nil = slog.Default()
-	// SmallReserve keeps the default memory reserve at the 100 MiB of releases up to 0.3.
+	// SmallReserve keeps the default memory reserve at 100 MiB, whatever the capacity.
 	SmallReserve bool
 	// Thresholds are those of ParseThresholds; nil means the defaults.
 	Thresholds Thresholds

@@ -41,7 +41,8 @@ func (b Service) SetKey(ctx context.Context, key string, progress func(string)) 
 			return fmt.Errorf("%s: %w", setting.BackupKey.Name, err)
 		}
 	}
-	if before.To != "" && before.For != key { // a leader of version 0.4 has not recorded the keys of the last backup
+	// For 0.7: as the meta leader it runs no migrations, so the last backup may lack its keys.
+	if before.To != "" && before.For != key {
 		err = b.Records.BackupBook().NoteBackup(ctx, func(s *backupplan.State) { s.Last.For = cmp.Or(s.Last.For, before.For) })
 	}
 	if err == nil {

@@ -100,7 +100,7 @@ func (r *Runner) recordedFiles(ctx context.Context, last backupplan.Report) (rec
 			files.all = append(files.all, state.Newest.Files...)
 		}
 	}
-	if last.Manifest.Name != "" { // a leader of version 0.4 records neither the manifest nor the blobs
+	if recordsAllFiles(last) {
 		files.blobs = blobs
 		files.all = append(files.all, last.Manifest)
 	}

@@ -84,10 +84,9 @@ func (k *Scheduler) adopt(ctx context.Context, place target.Depot, to string) (m
 
 // isAdoptable decides about the configured location when its marker is missing. own are the cluster's backups in it.
 func isAdoptable(to string, state backupplan.State, own []backupplan.File) bool {
-	if state.Marked == to {
-		// A lifecycle rule may have expired the marker. Older backups prove nothing: version 0.4 also wrote them below the mount point.
-		return slices.ContainsFunc(own, func(file backupplan.File) bool { return file.Name == state.Last.Name })
+	if state.Marked != to {
+		return isAdoptableUnmarked(to, state, own)
 	}
-	// Version 0.4 has set the location. It may be empty only before its first backup.
-	return len(own) > 0 || state.Last.To != to
+	// A lifecycle rule may have expired the marker. Older backups prove nothing: they may have been written below the mount point.
+	return slices.ContainsFunc(own, func(file backupplan.File) bool { return file.Name == state.Last.Name })
 }

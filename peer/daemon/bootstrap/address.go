@@ -42,7 +42,7 @@ func (e *Entry) keepAddress(last hostaddr.Choice) (netip.Addr, hostaddr.Choice, 
 	return hostaddr.Keep(last, e.Self.Cluster().ClusterCIDR, e.Self.Cluster().ServiceCIDR)
 }
 
-// lastChoice returns the address that the last start chose. It falls back to the certificate, because versions before 0.6 saved no choice.
+// lastChoice returns the address that the last start chose. If the file is missing or damaged, the certificate has that address.
 func (e *Entry) lastChoice() (last hostaddr.Choice) {
 	if text, err := os.ReadFile(e.Config.Dir().Address()); err == nil && json.Unmarshal(text, &last) == nil {
 		return last

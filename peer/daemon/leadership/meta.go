@@ -24,9 +24,9 @@ import (
 	"shoal/peer/apps/release"
 	"shoal/peer/backup/runner"
 	"shoal/peer/backup/scheduler"
-	"shoal/peer/daemon/bootstrap"
 	"shoal/peer/daemon/defaults"
 	"shoal/peer/daemon/external"
+	"shoal/peer/daemon/migrations"
 	"shoal/peer/leader/controllers"
 	"shoal/peer/leader/datashard"
 	"shoal/peer/leader/meta"
@@ -99,6 +99,7 @@ func (m *Meta) runDuties(ctx context.Context) {
 	}
 	objects := defaults.Objects{API: m.API, Records: m.Records, Services: m.Self.Cluster().ServiceCIDR}
 	var beside sync.WaitGroup
+	beside.Go(func() { migrations.Datastore{Store: m.Host, API: m.readyClient, Now: m.Clock.Now, Log: m.Log}.Run(ctx) })
 	beside.Go(func() { m.runControllers(ctx) })
 	beside.Go(func() { m.Backups.Run(ctx) })
 	beside.Go(func() {
@@ -113,7 +114,6 @@ func (m *Meta) runDuties(ctx context.Context) {
 			_ = m.Keys.Lead(ctx) // returns only when ctx ends
 		}
 	})
-	beside.Go(func() { m.hideTokens(ctx) })
 	beside.Go(func() { m.sweepGuests(ctx) })
 	beside.Go(func() { m.make(ctx, "the default storage class", objects.StorageClass) })
 	if m.Volumes != nil {
@@ -150,26 +150,20 @@ func (m *Meta) make(ctx context.Context, what string, create func(context.Contex
 	}
 }
 
-// hideTokens replaces the secrets of join tokens, which peers from before an upgrade needed, with hashes.
-func (m *Meta) hideTokens(ctx context.Context) {
-	if m.API.WaitReady(ctx) != nil {
-		return
+// readyClient waits until the API is ready, and returns a client with all permissions.
+func (m *Meta) readyClient(ctx context.Context) (kubernetes.Interface, error) {
+	if err := m.API.WaitReady(ctx); err != nil {
+		return nil, err
 	}
-	client, err := kubernetes.NewForConfig(m.API.Loopback())
-	if err != nil {
-		m.Log.Error("join tokens from before an upgrade keep their secrets", "error", err)
-		return
-	}
-	bootstrap.HideTokens(ctx, m.Members, client, m.Log)
+	return kubernetes.NewForConfig(m.API.Loopback())
 }
 
 func (m *Meta) sweepGuests(ctx context.Context) {
-	if m.API.WaitReady(ctx) != nil {
-		return
-	}
-	client, err := kubernetes.NewForConfig(m.API.Loopback())
+	client, err := m.readyClient(ctx)
 	if err != nil {
-		m.Log.Error("old records of guests are not removed", "error", err)
+		if ctx.Err() == nil {
+			m.Log.Error("old records of guests are not removed", "error", err)
+		}
 		return
 	}
 	m.Records.SweepGuests(ctx, func(ctx context.Context, namespace, name string) (bool, error) {

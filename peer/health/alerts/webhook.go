@@ -20,8 +20,7 @@ type webhook struct {
 	format string
 }
 
-// ParseWebhook parses a webhook URL. The format follows from the host, or from a fragment such as "#ntfy". A fragment is never sent, and peers
-// of earlier releases ignore it, so the setting stays valid during a rolling upgrade.
+// ParseWebhook parses a webhook URL. The format follows from the host, or from a fragment such as "#ntfy". A fragment is never sent.
 func ParseWebhook(text string) (Receiver, error) {
 	text = strings.TrimSpace(text)
 	address, err := url.Parse(text)
@@ -38,7 +37,7 @@ func ParseWebhook(text string) (Receiver, error) {
 	if payloads[format] == nil {
 		return nil, fmt.Errorf("has an unknown format after #: use one of %s", strings.Join(slices.Sorted(maps.Keys(payloads)), ", "))
 	}
-	if format == formatDiscord { // earlier releases needed Discord's Slack-compatible endpoint, which cannot disable mentions
+	if format == formatDiscord { // the URL may be that of Discord's Slack-compatible endpoint, which cannot disable mentions
 		address.Path, address.RawPath = strings.TrimSuffix(address.Path, "/slack"), ""
 	}
 	return webhook{address, format}, nil

@@ -178,6 +178,9 @@ const (
 	Demoted   Mark = "demoted"   // the peer was demoted to a guest, and has yet to delete its keys and replicas
 )
 
+// SmallReserve marks a node whose default memory reserve is 100 MiB, whatever its capacity.
+const SmallReserve Mark = "node/small-reserve"
+
 // Path returns the path of a marker file.
 func (d Dir) Path(mark Mark) string { return d.path(string(mark)) }
 

@@ -21,7 +21,7 @@ func (l *Leader) endMaintenances(ctx context.Context) {
 	if err != nil {
 		return // this peer has just lost its leadership
 	}
-	failed := l.Records.ExpireOldLeavingMarks(ctx)
+	var failed error
 	var changes []placement.Change
 	for _, node := range l.view.Nodes() {
 		peerID := node.Object.Annotations[records.PeerAnnotation]

@@ -9,16 +9,13 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"shoal/internal/atomicfile"
-	"shoal/peer/pki"
 )
 
 const (
 	hostFile          = "host.json"
 	forwardingSetting = "/proc/sys/net/ipv4/ip_forward"
-	defaultCgroup     = "shoal"
 )
 
 // Host lists the host resources that a peer uses. The peer records it in its data directory at each start, and the record remains
@@ -106,19 +103,6 @@ func readHost(dataDir string) (Host, error) {
 	var host Host
 	if err := json.Unmarshal(text, &host); err != nil {
 		return Host{}, fmt.Errorf("%s cannot be read (%w): %w", path, err, errDamaged)
-	}
-	return host, nil
-}
-
-// hostOf returns the recorded Host. For the data directory of a release that recorded none, it uses defaults and the peer's identity.
-func hostOf(dataDir string) (Host, error) {
-	host, err := readHost(dataDir)
-	if !errors.Is(err, fs.ErrNotExist) {
-		return host, err
-	}
-	host.CgroupParent = defaultCgroup
-	if self, err := pki.Load(dataDir, time.Now()); err == nil {
-		host.Pods, host.Services = self.Cluster().ClusterCIDR, self.Cluster().ServiceCIDR
 	}
 	return host, nil
 }

@@ -14,9 +14,6 @@ import (
 	"shoal/runtime/csi"
 )
 
-// kubeletDir is where device plugins and monitoring tools look for a kubelet's sockets.
-const kubeletDir = "/var/lib/kubelet"
-
 // deleteSockets removes this peer's sockets and directories from a kubelet directory, unless a kubelet now listens there.
 // Directories that contain files of other software are kept.
 func deleteSockets(kubelet string) error {

@@ -3,7 +3,6 @@
 package uninstall
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -174,8 +173,7 @@ func (r *Remains) Stop(ctx context.Context, progress func(string)) error {
 	if err := device.SweepAll(r.stateDir); err != nil {
 		return err
 	}
-	// Older releases did not record the kubelet directory.
-	if err := csi.Sweep(cmp.Or(r.host.KubeletDir, kubeletDir), filepath.Join(r.dataDir, "node", "csi.json")); err != nil {
+	if err := csi.Sweep(r.csiDir(), filepath.Join(r.dataDir, "node", "csi.json")); err != nil {
 		return err
 	}
 	if err := volumes.HideAll(filepath.Join(r.dataDir, "node", "volumes"), r.host.KubeletDir); err != nil {
@@ -254,14 +252,12 @@ func (r *Remains) stopForwarding(progress func(string)) error {
 // last, so that an interrupted uninstall can be repeated.
 func (r *Remains) Delete(progress func(string)) error {
 	progress("deleting " + r.dataDir)
-	kubelet := r.host.KubeletDir
 	if r.dataDir == pki.DefaultDataDir {
-		kubelet = cmp.Or(kubelet, kubeletDir) // older releases did not record it
 		if err := errors.Join(r.deleteLogs(), os.RemoveAll(logarchive.HostDir), containerd.DropAppArmor()); err != nil {
 			return err
 		}
 	}
-	if kubelet != "" {
+	if kubelet := r.socketDir(); kubelet != "" {
 		if err := deleteSockets(kubelet); err != nil {
 			return err
 		}

@@ -39,18 +39,12 @@ func (b BackupBook) LocalVolumes(ctx context.Context) (map[string]backupplan.Loc
 	return readAll[backupplan.LocalVolume](ctx, b.records, storekey.BackupVolumes, consensus.Linearizable)
 }
 
-type storedLocalVolume struct {
-	backupplan.LocalVolume
-	// Good is a field of 0.4, which a write clears. As an unknown field it would stay, and name files that retention has deleted.
-	Good *backupplan.Chain `json:"good,omitempty"`
-}
-
 // SetLocalVolume writes the backup state of a local volume. nil deletes it.
 func (b BackupBook) SetLocalVolume(ctx context.Context, name string, state *backupplan.LocalVolume) error {
 	if state == nil {
 		return b.records.remove(ctx, storekey.BackupVolumes+name)
 	}
-	return change(ctx, b.records, storekey.BackupVolumes+name, func(v *storedLocalVolume) { *v = storedLocalVolume{LocalVolume: *state} })
+	return change(ctx, b.records, storekey.BackupVolumes+name, func(v *backupplan.LocalVolume) { *v = *state })
 }
 
 // Blobs reads the files of the registry's blobs that the last backup has, by name.

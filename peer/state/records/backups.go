@@ -26,7 +26,7 @@ func (b BackupBook) Backups(ctx context.Context) (backupplan.Settings, backuppla
 	return settings, state, err
 }
 
-// Change updates the backup settings. They have their own record, because peers of the first release drop unknown fields from other settings.
+// Change updates the backup settings.
 func (b BackupBook) Change(ctx context.Context, alter func(*backupplan.Settings)) error {
 	return setting.Backups.Change(ctx, b.records, alter)
 }

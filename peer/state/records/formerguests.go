@@ -15,13 +15,8 @@ import (
 	"shoal/peer/wire/storekey"
 )
 
-// A guest without a record is refused anyway, so the records of its removal can expire.
-const (
-	// guestRemovalLifetime is how long a removed guest that returns is told of its removal. It covers a host that was off for a year.
-	guestRemovalLifetime = 400 * 24 * time.Hour
-	// formerGuestSweep is how often the meta leader looks for what has outlived a former guest.
-	formerGuestSweep = time.Hour
-)
+// formerGuestSweep is how often the meta leader looks for what has outlived a former guest.
+const formerGuestSweep = time.Hour
 
 // FormerGuest is the last record of a name's most recently removed peer, if that peer was a guest.
 func (r *Records) FormerGuest(ctx context.Context, name string) (record pki.PeerRecord, found bool, err error) {
@@ -32,10 +27,7 @@ func (r *Records) FormerGuest(ctx context.Context, name string) (record pki.Peer
 // SweepGuests removes the records of guests that have no expiry and are no longer needed, until ctx is canceled. It is for the meta leader.
 func (r *Records) SweepGuests(ctx context.Context, exists SecretExists, log *slog.Logger) {
 	for pause := time.Minute; sleep.For(ctx, pause) == nil; pause = formerGuestSweep {
-		err := r.expireFormerGuests(ctx)
-		if err == nil {
-			err = r.forgetOrphanedSecrets(ctx)
-		}
+		err := r.forgetOrphanedSecrets(ctx)
 		if err == nil {
 			err = r.trimServedSecrets(ctx, servedDeletedLimit, exists)
 		}
@@ -43,34 +35,6 @@ func (r *Records) SweepGuests(ctx context.Context, exists SecretExists, log *slo
 			log.Warn("could not remove old records of guests", "error", err)
 		}
 	}
-}
-
-// expireFormerGuests sets an expiry on the records that version 0.4 and earlier have written without one.
-func (r *Records) expireFormerGuests(ctx context.Context) error {
-	list, err := r.host.List(ctx, consensus.MetaShard, consensus.ListOptions{Prefix: storekey.FormerGuests}, consensus.Local)
-	if err != nil {
-		return err
-	}
-	for _, kv := range list.KVs {
-		if kv.Expires != 0 {
-			continue
-		}
-		var guest pki.PeerRecord
-		if _, err := decode(kv.Key, kv.Value, &guest); err != nil {
-			return err
-		}
-		_, err = r.propose(ctx, store.Transaction{
-			Conditions: []store.Condition{{Key: kv.Key, Revision: kv.Mod}},
-			Ops: []store.Op{
-				{Key: kv.Key, Value: kv.Value},
-				{Key: storekey.Revoked + guest.PeerID, Value: []byte(guest.Name), Expires: r.after(guestRemovalLifetime)},
-			},
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // forgetOrphanedSecrets deletes the lists of served Secrets of names that have neither a peer nor a former guest. The lists cannot expire,

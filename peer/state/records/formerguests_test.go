@@ -2,7 +2,6 @@ package records
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,7 +12,6 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
-	"shoal/consensus/store"
 	"shoal/internal/testkit/polling"
 	"shoal/peer/pki"
 	"shoal/peer/wire/storekey"
@@ -44,12 +42,6 @@ func TestRecordsOfFormerGuestsExpire(t *testing.T) {
 	}
 	join("successor", "reused")
 	check(now.Register(ctx, nil, pki.PeerRecord{PeerID: "full", Name: "full"}), ago(4000).RemovePeer(ctx, "full", "full"))
-	// Version 0.4 removed this guest, and the first leader of this version saw that long ago.
-	legacy, err := json.Marshal(pki.PeerRecord{PeerID: "legacy", Name: "legacy", Guest: true})
-	check(err, writeRaw(ctx, now, store.Op{Key: storekey.FormerGuests + "legacy", Value: legacy},
-		store.Op{Key: storekey.Revoked + "legacy", Value: []byte("legacy")},
-		store.Op{Key: storekey.Served + "legacy/shop/db", Value: []byte("legacy")}))
-	check(ago(401).expireFormerGuests(ctx))
 
 	want := map[string][]string{
 		storekey.FormerGuests: {"recent"},
@@ -57,7 +49,7 @@ func TestRecordsOfFormerGuestsExpire(t *testing.T) {
 		storekey.Served:       {"recent/shop/of-recent", "reused/shop/of-reused", "reused/shop/of-successor"},
 	}
 	polling.Soon(t, "the expired records are deleted", func(ctx context.Context) error {
-		check(now.expireFormerGuests(ctx), now.forgetOrphanedSecrets(ctx))
+		check(now.forgetOrphanedSecrets(ctx))
 		for prefix, names := range want {
 			stored, err := ago(5000).list(ctx, prefix, consensus.Linearizable) // by that clock nothing has expired
 			if got := slices.Sorted(maps.Keys(stored)); err != nil || !slices.Equal(got, names) {

@@ -171,39 +171,6 @@ func (r *Records) FollowLeaving(ctx context.Context, changed func()) {
 	following.Wait()
 }
 
-// oldLeavingLasts is the time that a command of 0.4 gets to finish.
-const oldLeavingLasts = time.Hour
-
-// ExpireOldLeavingMarks handles the marks of 0.4, which never expire and outlive an interrupted command. Such a mark is deleted if all peers run
-// the same version, which is this one. Otherwise the command may still be running, and the mark gets an expiry.
-func (r *Records) ExpireOldLeavingMarks(ctx context.Context) error {
-	list, err := r.host.List(ctx, consensus.MetaShard, consensus.ListOptions{Prefix: storekey.Leaving}, consensus.Local)
-	if err != nil {
-		return err
-	}
-	var tx store.Transaction
-	for _, kv := range list.KVs {
-		if kv.Expires == 0 {
-			tx.Conditions = append(tx.Conditions, store.Condition{Key: kv.Key, Revision: kv.Mod})
-			tx.Ops = append(tx.Ops, store.Op{Key: kv.Key, Value: kv.Value, Expires: r.after(oldLeavingLasts)})
-		}
-	}
-	if len(tx.Ops) == 0 {
-		return nil
-	}
-	mixed, err := r.MixedVersions(ctx)
-	if err != nil {
-		return err
-	}
-	if !mixed {
-		for i, op := range tx.Ops {
-			tx.Ops[i] = store.Op{Key: op.Key, Delete: true}
-		}
-	}
-	_, err = r.propose(ctx, tx) // after a conflict, the next call reads again
-	return err
-}
-
 // MixedVersions reports whether the full peers run different versions.
 func (r *Records) MixedVersions(ctx context.Context) (bool, error) {
 	peers, err := r.Peers(ctx)

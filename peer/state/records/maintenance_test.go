@@ -96,23 +96,6 @@ func TestMaintenanceStartsAreSerialized(t *testing.T) {
 	}
 }
 
-func TestOldLeavingMarksExpire(t *testing.T) {
-	b := newBook(t, "a")
-	b.must(b.register("b", "b", "0.4"))
-	mark := func() {
-		b.must(writeRaw(t.Context(), b.Records, store.Op{Key: storekey.Leaving + "b", Value: []byte("b")}))
-		b.must(b.ExpireOldLeavingMarks(t.Context()))
-	}
-	mark()
-	b.wantLeaving("while a peer of 0.4 may be leaving", "b:true", "b:true")
-	b.passed = oldLeavingLasts + time.Second
-	b.wantLeaving("an hour later", "", "")
-	b.must(b.register("b", "b", "0.5"))
-	b.must(b.MarkLeaving(t.Context(), "a", "a"))
-	mark()
-	b.wantLeaving("after the upgrade", "a:true", "a:true")
-}
-
 func TestNameIsHeldOnlyForMaintenanceOrALastReplica(t *testing.T) {
 	b := newBook(t, "a", "b")
 	refused := func(why string) {

@@ -142,7 +142,7 @@ func (r *Records) removal(ctx context.Context, peerID, name, heir string) ([]sto
 	}
 	var revokedUntil int64 // a full peer can sign its own certificates, so its key is refused for ever
 	if isGuest {
-		revokedUntil = r.after(guestRemovalLifetime)
+		revokedUntil = r.after(storekey.GuestRemovalLifetime)
 	}
 	ops := []store.Op{
 		{Key: storekey.Peers + peerID, Delete: true},
@@ -196,8 +196,8 @@ func (r *Records) RemoveGone(ctx context.Context, alive func(peerID string) bool
 	return removed, nil
 }
 
-// recordNodes returns the peers that have had a Node, and records the new ones. It also deletes the records that a leader of 0.4 left behind when
-// it removed a peer.
+// recordNodes returns the peers that have had a Node, and records the new ones. It also deletes the records of removed peers: the previous call
+// may have written one just after the removal.
 func (r *Records) recordNodes(ctx context.Context, peers []pki.PeerRecord, sawNode func(peerID string) bool) (map[string]bool, error) {
 	recorded, err := r.marked(ctx, storekey.HadNode)
 	if err != nil {

@@ -96,9 +96,6 @@ func rewrites(ctx context.Context, r *Records) []rewrite {
 		{storekey.BackupVolumes + "v", `{"new":1,"leftOut":"x","newest":{"time":"2001-01-01T00:00:00Z","old":1}}`, "leftOut", func() error {
 			return backups.SetLocalVolume(ctx, "v", &backupplan.LocalVolume{Newest: &backupplan.Chain{Time: time.Now()}})
 		}},
-		{storekey.BackupVolumes + "of-0.4", `{"good":{"files":[]}}`, "good", func() error {
-			return backups.SetLocalVolume(ctx, "of-0.4", &backupplan.LocalVolume{})
-		}},
 		{storekey.BackupBlobs + "ff", `[{"name":"aff","old":1},{"name":"bff","new":1}]`, "aff", func() error {
 			return backups.SetBlobs(ctx, map[string]backupplan.Stored{"bff": {Name: "bff"}})
 		}},
@@ -154,7 +151,7 @@ var neverRewritten = []string{
 	storekey.Names, storekey.PodRanges, storekey.HadNode, storekey.Incarnations, storekey.Revoked, storekey.FormerNodes, storekey.Served,
 	storekey.Restarting, storekey.Vouched, storekey.AvoidLeading, storekey.Leaving, storekey.LastMaintenance, shardmap.NamespacePrefix,
 	consensus.TermKey, "/shoal/recovered", storekey.Author, storekey.Health, storekey.Kept, storekey.KeptSize, storekey.Emptied,
-	storekey.GatewayHosts, storekey.Defaults, storekey.AlertStarts, storekey.GuestNamespaces,
+	storekey.GatewayHosts, storekey.Defaults, storekey.AlertStarts, storekey.GuestNamespaces, storekey.Migrated,
 	// Each write is a new report or a new ciphertext.
 	storekey.Crashing, storekey.Undialable, storekey.Outages, storekey.KeyHolders, storekey.Keys,
 	// They are written once, or copied as bytes.

@@ -57,6 +57,7 @@ var releasedRules = map[string]struct{ restore, guest string }{
 	"/shoal/links/":                {"drops", "nothing"},
 	"/shoal/logs":                  {"keeps", "value as kind 17"},
 	"/shoal/maintenance/":          {"drops", "nothing"},
+	"/shoal/migrated":              {"drops", "nothing"},
 	"/shoal/names/":                {"drops", "nothing"},
 	"/shoal/namespaces/":           {"keeps", "value as kind 18"},
 	"/shoal/outages":               {"drops", "nothing"},

@@ -105,7 +105,7 @@ type Made struct {
 	Time time.Time `json:"time"`
 	Size int64     `json:"size"`
 	By   string    `json:"by"` // the peer
-	// For holds the public keys that the backup is encrypted for. Version 0.4 did not record them.
+	// For holds the public keys that the backup is encrypted for.
 	For string `json:"for,omitempty"`
 }
 
@@ -151,11 +151,12 @@ func Due(s Settings, state State) time.Time {
 	if s.To == "" {
 		return time.Time{}
 	}
+	// For 0.7: as the meta leader it runs no migrations, so Last.For may be empty.
 	if state.Last.To != s.To || state.Last.For != "" && state.Last.For != s.For {
 		return s.Changed // no backup exists in this location, or for these keys
 	}
 	schedule, err := ParseSchedule(s.WithDefaults().Schedule)
-	if err != nil { // version 0.4 accepted a schedule that is never due, and Problems reports it
+	if err != nil { // Problems reports a stored schedule that is invalid
 		return time.Time{}
 	}
 	return schedule.Next(state.Last.Time.UTC())

@@ -67,7 +67,7 @@ type Report struct {
 	Broken string `json:"broken,omitempty"`
 	// Unchecked is the reason why the location cannot be checked.
 	Unchecked string `json:"unchecked,omitempty"`
-	// Manifest is the manifest's file, and Retries counts the earlier attempts at this backup. Version 0.4 recorded neither.
+	// Manifest is the manifest's file, and Retries counts the earlier attempts at this backup.
 	Manifest Stored `json:"manifest,omitzero"`
 	Retries  int    `json:"retries,omitempty"`
 }
@@ -115,8 +115,7 @@ func (r Report) With(outcome Outcome) []Item { return With(r.Items, outcome) }
 // Complete reports whether the backup has a manifest, can be restored, and has no failed item.
 func (r Report) Complete() bool { return r.Failed == "" && r.Broken == "" && len(r.With(Failed)) == 0 }
 
-// Runs is the state of the second part of each backup, in which the volumes and images follow the cluster's objects. It has a record of its own,
-// because peers of version 0.3 rewrite State.
+// Runs is the state of the second part of each backup, in which the volumes and images follow the cluster's objects.
 type Runs struct {
 	// Running is the cluster backup whose volumes and images are being stored, since Since. Progress describes how far that run is.
 	Running  Made      `json:"running,omitzero"`

@@ -10,6 +10,10 @@ import (
 // LeavingLifetime is how long a leaving mark is valid without renewal.
 const LeavingLifetime = time.Minute
 
+// GuestRemovalLifetime is how long a removed guest that returns is told of its removal. It covers a host that was off for a year.
+// A guest without a record is refused anyway, so its entry in Revoked can expire.
+const GuestRemovalLifetime = 400 * 24 * time.Hour
+
 // Peers and guests. A restore starts the cluster with one new peer, and takes the cluster's keys from the backup's header.
 var (
 	Peers        = declare("/shoal/peers/", permanent, drop, hidden)              // by peer ID: pki.PeerRecord
@@ -52,6 +56,9 @@ var (
 	KeptSize = declare("/shoal/kept-size/", setByWriter, keep, hidden)     // the size of that value
 	Emptied  = declare("/shoal/emptied/", permanent, keep, hidden)         // by number: a lost shard's namespaces, until they are refilled
 )
+
+// Migrated is the number of the last step of package migrations that the datastore has had. After a restore, all steps run again.
+var Migrated = declare("/shoal/migrated", permanent, drop, hidden)
 
 // Volumes and backups.
 var (
