@@ -22,18 +22,17 @@ const keySize = 64
 
 // Seal turns the passphrase of an encrypted volume into its data key, and detects a wrong passphrase.
 //
-// The data key of a new volume is derived from its first passphrase and a random salt, as in version 0.2. It never changes. Changing the
+// The data key of a new volume is derived from its first passphrase and a random salt. It never changes. Changing the
 // passphrase discards that salt and stores the data key wrapped: XORed with a key derived from the new passphrase and a new salt, which is used
 // only once. Check authenticates the result.
 type Seal struct {
-	// Salt is the salt, or wrappedPrefix, the wrapped key and the salt. A field of its own would lose the key: a peer of version 0.2 drops
-	// unknown fields when it writes a record.
+	// Salt is the salt, or wrappedPrefix, the wrapped key and the salt.
 	Salt []byte `json:"salt" merge:"key"`
 	// Check is a hash of the data key.
 	Check []byte `json:"check"`
 }
 
-// wrappedPrefix begins no salt of version 0.2, which used base32 text.
+// wrappedPrefix begins no salt, because salts are base32 text.
 const wrappedPrefix = "\x00wrapped1"
 
 var (

@@ -3,7 +3,8 @@
 // A backup is a cluster backup and a manifest, which names the files of its volumes and images. The volumes of a pod are a set: a restore takes
 // all of them from one backup, in which all of them were saved.
 //
-// Only [List] does I/O. Package manifest adds the manifests, with the key or without.
+// Only [List] does I/O. Package manifest adds the manifests, with the key or without. released.go has all that is specific to the backups of
+// earlier releases.
 package catalog
 
 import (
@@ -41,7 +42,7 @@ type Backup struct {
 	Unreadable error
 }
 
-// ManifestName is empty for a backup without a manifest: one of version 0.3, or one that is running, was interrupted or was overtaken.
+// ManifestName is empty for a backup without a manifest, such as one that is running, was interrupted or was overtaken.
 func (b *Backup) ManifestName() string {
 	if b.State == "" {
 		return ""
@@ -55,20 +56,20 @@ type Manifest struct {
 	Backup  string            `json:"backup"`
 	Volumes []Volume          `json:"volumes"`
 	Images  []backupplan.Item `json:"images"`
-	// Sets is false for version 0.4, which did not record which volumes share a pod, nor the earlier files of a replicated volume's chain.
+	// Sets is true in every new manifest. Only released.go decides by it.
 	Sets bool `json:"sets,omitempty"`
-	// Files has the size of each file of local volumes and images. Version 0.4 wrote 0 for a blob.
+	// Files has the size of each file of local volumes and images.
 	Files map[string]int64 `json:"-"`
 }
 
 // Volume is a bound claim in a manifest.
 type Volume struct {
 	backupplan.Item
-	// Backup is that of a saved volume. For a failed volume, version 0.4 named the last good backup.
+	// Backup is that of a saved volume.
 	Backup *backupplan.Chain `json:"backup,omitempty"`
 	// Inconsistent is a copy of a failed volume. Its files, or the volumes of its set, may be from different instants.
 	Inconsistent *backupplan.Chain `json:"inconsistent,omitempty"`
-	// MigratedFrom are the volumes that had the claim's files before. Versions up to 0.5 did not record them.
+	// MigratedFrom are the volumes that had the claim's files before.
 	MigratedFrom []string `json:"migratedFrom,omitempty"`
 	// Claim re-creates the claim of a local volume.
 	Claim *corev1.PersistentVolumeClaim `json:"claim,omitempty"`
@@ -184,6 +185,12 @@ func (c *Catalog) Backup(file backupplan.File) *Backup {
 	return &Backup{File: file}
 }
 
+// SetManifest gives a backup the manifest that was read for it. Calls for different backups may be concurrent.
+func (c *Catalog) SetManifest(b *Backup, m *Manifest) {
+	c.completeSizes(m)
+	b.Manifest = m
+}
+
 // restorable returns the backups whose cluster backup exists, of a cluster or with "" of all clusters.
 func (c *Catalog) restorable(cluster string) []*Backup {
 	return slices.DeleteFunc(slices.Clone(c.Backups), func(b *Backup) bool {
@@ -201,16 +208,6 @@ func (c *Catalog) history(from *Backup) iter.Seq[*Backup] {
 			}
 		}
 	}
-}
-
-// predatesManifests reports whether neither a backup nor an earlier one has a manifest.
-func (c *Catalog) predatesManifests(b *Backup) bool {
-	for earlier := range c.history(b) {
-		if earlier.State != "" {
-			return false
-		}
-	}
-	return true
 }
 
 // next returns the cluster's backup after b, or nil.

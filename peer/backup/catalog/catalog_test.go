@@ -71,7 +71,9 @@ func (l *listing) local(volume string, at int) Volume {
 func (l *listing) catalog() *Catalog {
 	c := New(l.entries)
 	for _, b := range c.Backups {
-		b.Manifest = l.manifests[b.Name]
+		if m := l.manifests[b.Name]; m != nil {
+			c.SetManifest(b, m)
+		}
 	}
 	return c
 }
@@ -216,6 +218,24 @@ func TestDeletedVolumeExpiresWithItsNotes(t *testing.T) {
 	garbage := c.Garbage(Retention{Cluster: ours, Keep: backupplan.Keep{Last: 1}, LastBackup: isLive})
 	if want := []string{l.entries[1].Name, l.entries[0].Name, l.entries[2].Name, l.entries[3].Name}; !slices.Equal(garbage, want) {
 		t.Errorf("it removes %q, want %q", garbage, want)
+	}
+}
+
+// Version 0.4 wrote the size 0 for a blob. Such a backup is intact while the blob exists, and so displaces an older one.
+func TestBlobWithoutASizeIsIntact(t *testing.T) {
+	for _, exists := range []bool{true, false} {
+		l := newListing()
+		l.backup(10, l.local("data", 11))
+		l.backup(20, l.local("data", 21))
+		blob := target.BlobName(ours, "keys", "sha256:ab")
+		l.manifests[target.NameFor(ours, minute(20))].Files = map[string]int64{blob: 0}
+		if exists {
+			l.add(blob)
+		}
+		garbage := l.catalog().Garbage(Retention{Cluster: ours, Keep: backupplan.Keep{Last: 1}, LastBackup: isLive})
+		if slices.Contains(garbage, target.NameFor(ours, minute(10))) != exists || slices.Contains(garbage, blob) {
+			t.Errorf("the blob exists: %t; the retention removes %q", exists, garbage)
+		}
 	}
 }
 

@@ -82,7 +82,7 @@ func (t Target) recreated(all []Version) error {
 	return nil
 }
 
-// oneHistory refuses versions whose volumes no migrations connect. Another kind than the newest counts as migrated, for the backups up to 0.5.
+// oneHistory refuses versions whose volumes no migrations connect.
 func (t Target) oneHistory(claim string, versions []Version) error {
 	successors := map[string]string{}
 	for _, v := range append(slices.Clip(versions), Version{Volume: Volume{Item: t.Item, MigratedFrom: t.MigratedFrom}}) {
@@ -91,10 +91,9 @@ func (t Target) oneHistory(claim string, versions []Version) error {
 		}
 	}
 	last := map[string]string{}
-	for _, v := range versions {
-		if volume := v.Volume.Volume; v.Kind == versions[len(versions)-1].Kind {
-			last[cmp.Or(successors[volume], volume)] = backupplan.Stamp(v.Time) + " of volume " + volume
-		}
+	for _, v := range withoutUnrecordedMigrations(versions) {
+		volume := v.Volume.Volume
+		last[cmp.Or(successors[volume], volume)] = backupplan.Stamp(v.Time) + " of volume " + volume
 	}
 	if len(last) == 1 {
 		return nil

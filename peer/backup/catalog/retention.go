@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -102,7 +103,7 @@ func (c *Catalog) verified(b *Backup) backupplan.File {
 	if intact = intact && b.Manifest != nil; intact {
 		for name, size := range b.Manifest.Files {
 			listed, exists := c.Files[name]
-			intact = intact && exists && (size == listed.Size || size == 0)
+			intact = intact && exists && size == listed.Size
 		}
 		for _, v := range b.Manifest.Volumes {
 			intact = intact && (v.Backup == nil || v.Backup.Damage(c.Files) == "")
@@ -116,13 +117,11 @@ func (c *Catalog) verified(b *Backup) backupplan.File {
 
 // fallbacks returns the earlier backups from which the restore of a backup takes data.
 func (c *Catalog) fallbacks(b *Backup) (all []*Backup) {
-	var last, legacy *Backup // the newest with a manifest, and the newest with one of version 0.4
+	var last *Backup // the newest with a manifest
 	for earlier := range c.history(b) {
-		if earlier.Manifest != nil && last == nil {
+		if earlier.Manifest != nil {
 			last = earlier
-		}
-		if earlier.Manifest != nil && !earlier.Manifest.Sets && legacy == nil {
-			legacy = earlier
+			break
 		}
 	}
 	if last == nil {
@@ -134,10 +133,8 @@ func (c *Catalog) fallbacks(b *Backup) (all []*Backup) {
 		for earlier := range c.history(last) {
 			newest = newer(newest, wholeSet(earlier, setOf(item, items), false))
 		}
-		if newest.from != nil {
-			all = append(all, newest.from)
-		} else if legacy != nil { // only the key tells which volumes it has
-			all = append(all, legacy)
+		if from := cmp.Or(newest.from, c.newestWithUnlistedVolumes(b)); from != nil {
+			all = append(all, from)
 		}
 	}
 	return append(all, last)
@@ -185,7 +182,7 @@ func (c *Catalog) expiredFiles(r Retention, volume string, kept []*Backup, neede
 	}
 	for _, b := range kept {
 		until, own := c.filesUntil(b, volume)
-		if b.State != "" && (b.Manifest == nil || !b.Manifest.Sets) || c.predatesManifests(b) {
+		if unreadable := b.State != "" && b.Manifest == nil; unreadable || c.namesNoChains(b) {
 			keepFrom(b.Time)
 		} else if own < len(until) && !b.Manifest.saves(volume) {
 			for _, file := range c.ChainOf(volume, until[own].Name).Files {
@@ -202,16 +199,5 @@ func (c *Catalog) expiredFiles(r Retention, volume string, kept []*Backup, neede
 	if len(names) < len(files) || exists {
 		return names
 	}
-	for _, name := range slices.Sorted(maps.Keys(c.Files)) {
-		if target.IsTombstone(volume, name) {
-			names = append(names, name)
-		}
-	}
-	return append(names, target.OwnerName(volume, r.Cluster))
-}
-
-// isForeign reports whether a replicated volume belongs to another cluster. Version 0.2 did not record the owner.
-func (c *Catalog) isForeign(volume, cluster string) bool {
-	owners := c.owners[volume]
-	return len(owners) > 0 && !slices.Contains(owners, cluster)
+	return append(append(names, c.leftovers(volume)...), target.OwnerName(volume, r.Cluster))
 }

@@ -121,8 +121,8 @@ func (c *Catalog) members(b *Backup, item backupplan.Item, all []backupplan.Item
 		return []backupplan.Item{item}
 	}
 	for earlier := range c.history(b) {
-		if v := earlier.Manifest.find(item.Volume); v != nil && earlier.Manifest.Sets && (earlier == b || item.Set == "") {
-			return setOf(v.Item, earlier.Manifest.Items())
+		if members := earlier.Manifest.recordedSet(item.Volume); members != nil && (earlier == b || item.Set == "") {
+			return members
 		}
 	}
 	return setOf(item, all)
@@ -202,7 +202,7 @@ func (c *Catalog) unnamedSet(b *Backup, members []backupplan.Item) set {
 			best = files
 		}
 	}
-	// Unused volumes are captured one by one, and so were all volumes under version 0.2.
+	// Unused volumes are captured one by one, and only a manifest tells them from the volumes of a pod.
 	allFollow := !slices.ContainsFunc(closest, func(f target.VolumeFile) bool { return f.Time.Before(b.Time) })
 	if c.predatesManifests(b) && (best == nil || allFollow && best[0].Time.Before(b.Time)) {
 		best = closest

@@ -139,13 +139,11 @@ func (c *Catalog) unnamedVersion(file target.VolumeFile, head Head) Version {
 		}
 	}
 	members := []backupplan.Item{item}
-	switch {
-	case closest == nil || head.Released:
-	case closest.Manifest.Sets:
-		members = setOf(closest.Manifest.find(file.Volume).Item, closest.Manifest.Items())
-	case closest == follows && closest.Manifest.saves(file.Volume):
-		// A volume that shares a pod with a local volume is captured alone first, and then again with it.
-		v.Partial = closest.Manifest.find(file.Volume).Backup.Time.After(file.Time)
+	if closest != nil && !head.Released {
+		if recorded := closest.Manifest.recordedSet(file.Volume); recorded != nil {
+			members = recorded
+		}
+		v.Partial = closest == follows && closest.Manifest.hasRecaptured(file)
 	}
 	for _, other := range members[1:] {
 		together := slices.ContainsFunc(c.replicated[other.Volume], func(f target.VolumeFile) bool { return f.Time.Equal(file.Time) })

@@ -82,7 +82,7 @@ func (c Check) check(ctx context.Context, file *backupplan.Stored) (damage strin
 	}
 	file.Version = cmp.Or(file.Version, listed.Version)
 	rewritten := file.Version != listed.Version
-	if file.Sum == "" || !rewritten && !c.ReadAll { // version 0.4 recorded no checksums of local volumes
+	if file.Sum == "" || !rewritten && !c.ReadAll { // without a recorded checksum, only the size can be checked
 		return "", nil
 	}
 	switch sum, err := c.sum(ctx, file.Name); {

@@ -29,7 +29,7 @@ func (l Loader) All(ctx context.Context, c *catalog.Catalog, cluster string) err
 	readers.SetLimit(8)
 	for _, b := range c.Backups {
 		if cluster == "" || b.Cluster == cluster {
-			readers.Go(func() error { return l.load(ctx, b) })
+			readers.Go(func() error { return l.load(ctx, c, b) })
 		}
 	}
 	return readers.Wait()
@@ -42,7 +42,7 @@ func (l Loader) Until(ctx context.Context, c *catalog.Catalog, cluster string, a
 		if b.Cluster != cluster || !at.IsZero() && b.Time.After(at) {
 			continue
 		}
-		if err := l.load(ctx, b); err != nil {
+		if err := l.load(ctx, c, b); err != nil {
 			return err
 		}
 		_, exists := c.Files[b.Name]
@@ -53,7 +53,7 @@ func (l Loader) Until(ctx context.Context, c *catalog.Catalog, cluster string, a
 	return nil
 }
 
-func (l Loader) load(ctx context.Context, b *catalog.Backup) error {
+func (l Loader) load(ctx context.Context, c *catalog.Catalog, b *catalog.Backup) error {
 	if b.State == "" || b.Manifest != nil || b.Unreadable != nil {
 		return nil
 	}
@@ -64,7 +64,9 @@ func (l Loader) load(ctx context.Context, b *catalog.Backup) error {
 	if target.IsTransport(err) || ctx.Err() != nil {
 		return errors.Join(err, ctx.Err())
 	}
-	b.Manifest = m
 	b.Unreadable = err
+	if err == nil {
+		c.SetManifest(b, m)
+	}
 	return nil
 }

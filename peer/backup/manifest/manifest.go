@@ -27,11 +27,11 @@ import (
 
 type index struct {
 	Format int `json:"format"`
-	// Files leaves out replicated volumes, whose files a leader of version 0.4 would report as missing.
+	// Files has the sizes of the files of local volumes and images.
 	Files   map[string]int64 `json:"files"`
 	Volumes []catalog.Volume `json:"volumes,omitempty"`
 	Sets    bool             `json:"sets,omitempty"`
-	// CRC is the last field, and covers the line up to crcField. Versions up to 0.5 wrote none.
+	// CRC is the last field, and covers the line up to crcField.
 	CRC *uint32 `json:"crc,omitempty"`
 }
 
@@ -40,7 +40,7 @@ const crcField = `,"crc":`
 // isIntact reports whether the line from which the index was decoded matches its checksum.
 func (i index) isIntact(line []byte) bool {
 	end := bytes.LastIndex(line, []byte(crcField))
-	return i.CRC == nil || end >= 0 && crc32.ChecksumIEEE(line[:end]) == *i.CRC
+	return i.predatesChecksums() || end >= 0 && crc32.ChecksumIEEE(line[:end]) == *i.CRC
 }
 
 func indexOf(m *catalog.Manifest) index {

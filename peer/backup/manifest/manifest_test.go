@@ -123,7 +123,7 @@ func FuzzManifest(f *testing.F) {
 
 func use(m *catalog.Manifest) {
 	c := catalog.New([]target.Entry{{Name: backupName}, {Name: manifestName}, {Name: target.VolumeFileName("whole", began, true)}})
-	c.Backups[0].Manifest = m
+	c.SetManifest(c.Backups[0], m)
 	c.Garbage(catalog.Retention{Cluster: cluster, Keep: backupplan.Keep{Last: 1}})
 	_, _ = c.Choose(cluster, began.Add(time.Minute))
 	versions := c.Versions(nil)

@@ -66,13 +66,11 @@ func (b *Backup) HasImage(image imageapi.Listed) bool {
 // Account says of each volume and image of a cluster backup whether the backup has it. A failed volume with a time can be restored from an
 // earlier backup. With verify, Account reads all data. Its error means that the location has failed, and says nothing about the backup.
 func (b *Backup) Account(ctx context.Context, c *Contents, verify bool) (items []backupplan.Item, err error) {
-	tooOld := "version " + c.Head.Version + " did not back up "
 	for _, item := range c.Volumes {
 		s := b.Catalog.Source(b.Backup, item, c.Volumes, false)
-		// After an upgrade the leader adds what it can to the last backup, so an old one may have a manifest.
-		if s.Kind == backupplan.Local && s.Outcome == backupplan.Failed && !s.Listed && !c.Head.WithData {
+		if s.Kind == backupplan.Local && s.Outcome == backupplan.Failed && !s.Listed && c.predatesData() {
 			s.Outcome = backupplan.LeftOut
-			s.Reason = tooOld + "local volumes"
+			s.Reason = c.neverSaved("local volumes")
 		}
 		if s.Chain != nil {
 			if err := b.check(ctx, &s, verify); target.IsTransport(err) {
@@ -87,8 +85,8 @@ func (b *Backup) Account(ctx context.Context, c *Contents, verify bool) (items [
 	for _, image := range c.Images {
 		item := backupplan.Item{Name: image.Names()[0], Kind: backupplan.Image, Outcome: backupplan.Saved, Time: b.Time, Bytes: image.Size()}
 		switch {
-		case !b.HasImage(image) && !c.Head.WithData:
-			item = backupplan.Item{Name: item.Name, Kind: item.Kind, Outcome: backupplan.LeftOut, Reason: tooOld + "images"}
+		case !b.HasImage(image) && c.predatesData():
+			item = backupplan.Item{Name: item.Name, Kind: item.Kind, Outcome: backupplan.LeftOut, Reason: c.neverSaved("images")}
 		case !b.HasImage(image):
 			item = b.lackingImage(item.Name)
 		case verify:
@@ -119,7 +117,7 @@ func (b *Backup) Verdict(c *Contents, items []backupplan.Item) error {
 	case len(backupplan.With(items, backupplan.Saved)) == 0:
 	case b.Unreadable != nil:
 		return b.Unreadable
-	case b.State == "" && c.Head.WithData:
+	case b.State == "" && !c.predatesData():
 		return errors.New("the backup has no manifest: it is still running, was interrupted, or was overtaken by a later one")
 	}
 	return nil

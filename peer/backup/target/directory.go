@@ -130,7 +130,7 @@ func (f dir) Tidy(_ context.Context, before time.Time) error {
 	var failed error
 	for _, entry := range entries {
 		name, partial := strings.CutSuffix(entry.Name(), atomicfile.Partial)
-		_, ours := ParseName(strings.TrimRight(name, ".0123456789")) // the writer's number; version 0.3 adds none
+		_, ours := ParseName(strings.TrimRight(name, ".0123456789")) // the writer's number, if it has one
 		ours = ours || isData(name) || strings.HasPrefix(name, ManifestPrefix) || strings.HasPrefix(name, MarkerPrefix)
 		if info, err := entry.Info(); partial && ours && err == nil && info.ModTime().Before(before) {
 			failed = errors.Join(failed, os.Remove(filepath.Join(string(f), entry.Name())))

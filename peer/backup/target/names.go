@@ -12,7 +12,7 @@ import (
 	"shoal/peer/wire/backupplan"
 )
 
-// The beginnings of the names that version 0.3 does not know, and so leaves alone. The cluster's ID follows each.
+// The beginnings of the names of a backup's other files. The cluster's ID follows each.
 const (
 	// FilesPrefix is for local volumes: files-CLUSTER-VOLUME-TIME.tree and files-CLUSTER-VOLUME-TIME.N.data.
 	FilesPrefix = "files-"
@@ -84,7 +84,6 @@ const (
 	fullSuffix        = ".whole"
 	incrementalSuffix = ".changes"
 	ownerSuffix       = ".owner"
-	tombstoneSuffix   = ".deleted"
 )
 
 // VolumeFile is the backup file of a replicated volume in a listing.
@@ -142,12 +141,6 @@ func OwnerName(volume, cluster string) string {
 // ParseOwnerName reads what OwnerName wrote.
 func ParseOwnerName(name string) (volume, cluster string, ok bool) {
 	return splitVolumeName(name, ownerSuffix)
-}
-
-// IsTombstone reports whether a file is the note with which versions 0.3 and 0.4 dated the deletion of a replicated volume.
-func IsTombstone(volume, name string) bool {
-	of, _, ok := splitVolumeName(name, tombstoneSuffix)
-	return ok && of == volume
 }
 
 // Stored returns the entry as the cluster's records have it.

@@ -43,22 +43,6 @@ func CheckChain(ctx context.Context, check integrity.Check, files []target.Volum
 	return last, err
 }
 
-// checkNames checks a chain of version 0.2, of which only the last file and the length are known.
-func checkNames(files []target.VolumeFile, last replvol.Backup) string {
-	end := slices.IndexFunc(files, func(f target.VolumeFile) bool { return f.Name == last.File })
-	if end < 0 {
-		return "backup file " + last.File + " is missing"
-	}
-	start := end
-	for start >= 0 && !files[start].Full {
-		start--
-	}
-	if start < 0 || end-start < last.Changes {
-		return "a backup file that " + last.File + " depends on is missing"
-	}
-	return ""
-}
-
 // Continues reports whether an incremental backup may follow a state that CheckChain has returned. It must follow the volume's newest file,
 // because the catalog takes the files since a full backup for one chain.
 func Continues(last replvol.Backup, settings backupplan.Settings, files []target.VolumeFile, now time.Time) bool {

@@ -2,7 +2,6 @@ package volumefile
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 
 	"filippo.io/age"
 	"github.com/klauspost/compress/zstd"
-	corev1 "k8s.io/api/core/v1"
 
 	"shoal/peer/backup/target"
 	"shoal/peer/state/backupfile"
@@ -65,39 +63,6 @@ func (r Reader) VerifyHeads(ctx context.Context, head *Head) error {
 // Head reads the head of a file.
 func (r Reader) Head(ctx context.Context, name string) (head *Head, err error) {
 	err = r.read(ctx, name, func(h *Head, _ io.Reader) error { head = h; return nil })
-	return head, err
-}
-
-var errFound = errors.New("found")
-
-// Describe is [Reader.Head], and for an unencrypted backup of version 0.2 infers the contents from the first extent.
-func (r Reader) Describe(ctx context.Context, name string) (*Head, error) {
-	head, err := r.Head(ctx, name)
-	if err != nil || head.Mode != "" || head.Seal != nil {
-		return head, err
-	}
-	var first []byte
-	err = r.walk(ctx, name, func(h *Head, extents io.Reader) error {
-		err := disk.ReadExtents(extents, h.Size, func(x protocol.Extent, data []byte) error {
-			if x == 0 && first == nil {
-				first = bytes.Clone(data)
-			}
-			return errFound // version 0.2 wrote extents in ascending order
-		})
-		if errors.Is(err, errFound) {
-			return nil
-		}
-		return err
-	})
-	switch {
-	case first == nil || protocol.IsHole(first):
-	case string(first[1080:1082]) == "\x53\xef":
-		head.FileSystem = "ext4"
-	case string(first[:4]) == "XFSB":
-		head.FileSystem = "xfs"
-	default:
-		head.Mode = corev1.PersistentVolumeBlock
-	}
 	return head, err
 }
 

@@ -3,7 +3,6 @@
 //	volume-<name>-<time>.whole      a full backup
 //	volume-<name>-<time>.changes    an incremental backup: the extents (1 MiB) that changed since the previous file
 //	volume-<name>-<cluster>.owner   names the cluster of the volume, because clusters may share a location
-//	volume-<name>-<time>.deleted    written by versions 0.3 and 0.4 for their retention
 //
 // A backup file is a zstd stream encrypted with age: one line of JSON, the [Head], and the extents of an export of package disk. A chain is a
 // full backup and the incremental backups that follow it.
@@ -53,7 +52,7 @@ type Head struct {
 	// After is the previous file of the chain. It is empty in a full backup.
 	After string `json:"after,omitempty"`
 
-	// Version 0.2 wrote none of the following. [Reader.Describe] infers Mode and FileSystem where it can.
+	// A head may lack all of the following. [Reader.Describe] then infers Mode and FileSystem where it can.
 	Mode       corev1.PersistentVolumeMode `json:"mode,omitempty"`
 	FileSystem string                      `json:"fileSystem,omitempty"`
 	// Manifest re-creates the claim.

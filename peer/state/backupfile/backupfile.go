@@ -59,7 +59,7 @@ type Head struct {
 	Time time.Time      `json:"time"`
 	// Shards are the shards in the file, in their order.
 	Shards []uint64 `json:"shards"`
-	// WithData says that the writer's scheduled backups include local volumes and images. Those of version 0.3 do not.
+	// WithData says that the writer's scheduled backups include local volumes and images.
 	WithData bool `json:"withData,omitempty"`
 }
 

@@ -43,7 +43,7 @@ type journal struct {
 	NewClaim *corev1.PersistentVolumeClaim `json:"newClaim"`
 	ClaimUID types.UID                     `json:"claimUID"`
 
-	// Version 0.5 wrote none of the following.
+	// A journal may lack any of the following. Without a Set, its claim moves alone, and only a command ends the migration.
 
 	// Set identifies the claims that move together, of which there are SetSize.
 	Set     string    `json:"set,omitempty"`

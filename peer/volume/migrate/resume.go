@@ -22,7 +22,7 @@ import (
 )
 
 // Resume ends the abandoned migrations of a namespace: it completes those whose copies are verified, and rolls the others back. It first waits
-// for a migration that still runs. Those without a set are left to their users: version 0.5 takes no Lease, and see [moves.Restored].
+// for a migration that still runs. Those without a set are left to their users; see [moves.Restored].
 func (m Migrator) Resume(ctx context.Context, namespace string) error {
 	return m.exclusively(ctx, namespace, func(locked context.Context) (failures error) {
 		ctx, cancel := context.WithCancel(ctx)

@@ -11,7 +11,7 @@ import (
 //
 // A pod may write the same bytes. Such a literal block is told from a lost one outside its content: on disk it has literalSum in place of its
 // checksum, and in transit its extent has a trailer with one byte per block, which is 1 for a literal block. An extent without literal blocks
-// has no trailer, as in version 0.2.
+// has no trailer.
 var (
 	lostMarker = bytes.Repeat([]byte("shoal:lost block"), Block/16)
 	lostSum    = sum(lostMarker)

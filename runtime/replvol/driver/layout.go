@@ -15,8 +15,8 @@ import (
 // MinExt4 is the smallest ext4 volume. Below half of it mkfs.ext4 leaves out the journal, which a failover needs.
 const MinExt4 = 16 << 20
 
-// emptyLabel marks a file system that starts out as the directory of a local volume does: empty, and writable for all users. Those of version
-// 0.2 have no label, and keep their lost+found and their mode.
+// emptyLabel marks a file system that starts out as the directory of a local volume does: empty, and writable for all users. A file system
+// without the label keeps its lost+found and its mode.
 const emptyLabel = "shoal"
 
 // superblock is the first 4 KiB of a device, where both ext4 and xfs have theirs.
