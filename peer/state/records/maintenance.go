@@ -170,13 +170,3 @@ func (r *Records) FollowLeaving(ctx context.Context, changed func()) {
 	}
 	following.Wait()
 }
-
-// MixedVersions reports whether the full peers run different versions.
-func (r *Records) MixedVersions(ctx context.Context) (bool, error) {
-	peers, err := r.Peers(ctx)
-	versions := map[string]bool{}
-	for _, peer := range peers {
-		versions[peer.Version] = true
-	}
-	return len(versions) > 1, err
-}

@@ -28,7 +28,7 @@ func newBook(t *testing.T, names ...string) *book {
 	b := &book{t: t}
 	b.Records = New(consensustest.NewHost(t, 1), func() time.Time { return time.Now().Add(b.passed) })
 	for _, name := range names {
-		b.must(b.register(name, name, "0.5"))
+		b.must(b.register(name, name))
 	}
 	return b
 }
@@ -40,8 +40,8 @@ func (b *book) must(err error) {
 	}
 }
 
-func (b *book) register(id, name, version string) error {
-	return b.Register(b.t.Context(), func(string) bool { return false }, pki.PeerRecord{PeerID: id, Name: name, Version: version, Joined: b.now()})
+func (b *book) register(id, name string) error {
+	return b.Register(b.t.Context(), func(string) bool { return false }, pki.PeerRecord{PeerID: id, Name: name, Joined: b.now()})
 }
 
 func (b *book) hold(id string, kind departure.Kind, check func(map[string]Maintenance) error) error {
@@ -100,7 +100,7 @@ func TestNameIsHeldOnlyForMaintenanceOrALastReplica(t *testing.T) {
 	b := newBook(t, "a", "b")
 	refused := func(why string) {
 		t.Helper()
-		if err := b.register("new", "a", "0.5"); !errors.Is(err, ErrNameTaken) || !strings.Contains(err.Error(), why) {
+		if err := b.register("new", "a"); !errors.Is(err, ErrNameTaken) || !strings.Contains(err.Error(), why) {
 			t.Errorf("the error is %v, want %q", err, why)
 		}
 	}
@@ -115,7 +115,7 @@ func TestNameIsHeldOnlyForMaintenanceOrALastReplica(t *testing.T) {
 	volume(false)
 	refused("has the last in-sync replica of the volume of shop/db")
 	volume(true)
-	b.must(b.register("new", "a", "0.5"))
+	b.must(b.register("new", "a"))
 }
 
 func TestOutagesEndWhenThePeerStarts(t *testing.T) {
@@ -123,7 +123,7 @@ func TestOutagesEndWhenThePeerStarts(t *testing.T) {
 	b.passed = time.Hour
 	b.must(b.SetOutages(t.Context(), []Outage{{Peer: "a", Age: time.Minute}, {Peer: "b", Age: time.Minute}, {Peer: "removed"}}))
 	b.passed += time.Minute
-	b.must(b.register("b", "b", "0.5"))
+	b.must(b.register("b", "b"))
 	got, err := b.Outages(t.Context())
 	if err != nil || len(got) != 1 || got[0].Peer != "a" || got[0].Age.Truncate(time.Minute) != 2*time.Minute {
 		t.Errorf("%+v, %v", got, err)
