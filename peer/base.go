@@ -22,7 +22,6 @@ import (
 	"shoal/peer/liveness/clock"
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/liveness/lease"
-	"shoal/peer/maintenance/upgrade"
 	"shoal/peer/network/dialback"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/projection"
@@ -56,6 +55,7 @@ type base struct {
 	names        gossip.Names
 	revoked      records.Revoked
 	guests       records.Guests
+	oldPeers     gossip.OldPeers
 	nodeFeed     feed.Shared // a witness does not run it
 	roster       *roster.Roster
 }
@@ -73,7 +73,9 @@ func (b *base) open(ctx context.Context, group *errgroup.Group) error {
 	if b.gossip, err = gossip.New(b.Entry, b.tags()); err != nil {
 		return err
 	}
-	link := transport.Config{Resolve: b.resolve, Refuse: b.revoked.Refuse, Connect: b.gossip.Connect, Reserved: b.gossip.IsMemberAddress}
+	link := transport.Config{
+		Resolve: b.resolve, Refuse: b.revoked.Refuse, RefuseService: b.oldPeers.Refuse, Connect: b.gossip.Connect, Reserved: b.gossip.IsMemberAddress,
+	}
 	if err := b.openLink(ctx, group, link); err != nil {
 		return err
 	}
@@ -86,6 +88,7 @@ func (b *base) open(ctx context.Context, group *errgroup.Group) error {
 	b.names.Members = b.members
 	b.roster = roster.New(b.members, &b.guests, &b.nodeFeed)
 	group.Go(func() error { return b.roster.Run(ctx) })
+	group.Go(func() error { return b.oldPeers.Run(ctx, b.roster, b.link.EndRefused) })
 	if err := b.gossip.Enter(ctx, group); err != nil {
 		return err
 	}
@@ -203,9 +206,6 @@ func (b *base) close() error {
 	}
 	if b.link != nil {
 		b.link.Close()
-	}
-	if b.socketHolder != nil && !upgrade.NextAsksStandIn(ctx) {
-		b.socketHolder.Forget()
 	}
 	return errors.Join(failed...)
 }

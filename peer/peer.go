@@ -260,6 +260,9 @@ func (p *Peer) serve(ctx context.Context, group *errgroup.Group, socket net.List
 	if err := p.followKeys(ctx, group); err != nil {
 		return err
 	}
+	if err := p.RefuseOldGuests(ctx, &p.guests, p.nodecalls.Post); err != nil {
+		return err
+	}
 	balancer := &meta.Balancer{
 		Host: p.host, Records: p.records, Members: p.members, Clock: p.clock, PeerID: p.Self.ID, Leases: p.leases, Log: p.log,
 	}

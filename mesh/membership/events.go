@@ -7,6 +7,8 @@ import (
 
 	"github.com/hashicorp/serf/serf"
 	"k8s.io/apimachinery/pkg/util/sets"
+
+	"shoal/internal/rules/protocol"
 )
 
 // Status is a peer's state according to gossip.
@@ -46,6 +48,9 @@ type Member struct {
 
 // Belongs reports whether a member is alive or may come back. Callers must allow for such a member's limits, such as its MTU.
 func (m Member) Belongs() bool { return m.Status != Left && !m.Removed }
+
+// TooOld reports whether a member that belongs to the cluster is older than the last release.
+func (m Member) TooOld() bool { return m.Belongs() && m.Tags.Level < protocol.Oldest }
 
 // EventKind says what happened to a member.
 type EventKind int

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"shoal/internal/cidrs"
+	"shoal/internal/rules/protocol"
 )
 
 const (
@@ -32,6 +33,8 @@ type Hello struct {
 	Name      string    `json:"name"`
 	Version   string    `json:"version"`
 	Time      time.Time `json:"time"`
+	// Level is read with [protocol.Of].
+	Level protocol.Level `json:"level,omitempty"`
 	// Links prove the current CA to a caller that trusts an earlier CA.
 	Links []Link `json:"links,omitempty"`
 	// For 0.7: without Guests, its joiner adds to the refusal of a wrong token that this peer knows no guest tokens.
@@ -48,6 +51,8 @@ type JoinRequest struct {
 	Zone        string    `json:"zone,omitempty"`
 	WireGuard   string    `json:"wireGuard"` // public key, base64
 	Time        time.Time `json:"time"`
+	// Level is read with [protocol.Of].
+	Level protocol.Level `json:"level,omitempty"`
 	// Addresses under which the joiner can be reached; the first is the one
 	// it advertises.
 	Addresses []netip.Addr `json:"addresses"`
@@ -79,6 +84,7 @@ type PeerRecord struct {
 	PeerID    string
 	Name      string
 	Version   string
+	Level     protocol.Level `json:",omitempty"` // read it with [protocol.Of]
 	Zone      string
 	WireGuard WireGuardKey // public
 	Addresses []netip.Addr // the first is the advertised one

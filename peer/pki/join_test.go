@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"shoal/internal/cidrs"
+	"shoal/internal/rules/protocol"
 	"shoal/internal/testkit/testport"
 )
 
@@ -36,6 +37,7 @@ type joinFixture struct {
 	peers   map[string]PeerRecord // by name
 	lookups atomic.Int64
 	broken  error
+	levels  protocol.Peers
 	newest  func() (*Cluster, error) // nil: those of the peer
 }
 
@@ -72,6 +74,9 @@ func (d *joinFixture) NewestKeys(context.Context) (*Cluster, error) {
 
 // Members implements Registry.
 func (d *joinFixture) Members() []string { return []string{"192.0.2.1:7443"} }
+
+// LiveLevels implements Registry.
+func (d *joinFixture) LiveLevels() protocol.Peers { return d.levels }
 
 // Now implements Clock.
 func (d *joinFixture) Now() time.Time {
@@ -206,6 +211,7 @@ func TestJoinRefusals(t *testing.T) {
 			j.Now = func() time.Time { return noon.AddDate(-1, 0, 0) }
 		},
 			"set this host's clock"},
+		{"a member that is too old", func(_ *testing.T, d *joinFixture, _ *Joiner) { d.levels = protocol.Peers{"stray": 0} }, "stray runs 0.6"},
 		{"name taken", func(_ *testing.T, _ *joinFixture, j *Joiner) { j.Name = "founder" }, `the name "founder" is taken by another peer`},
 		{"no DNS name", func(_ *testing.T, _ *joinFixture, j *Joiner) { j.Name = "Not_A_Name" }, "not a DNS name"},
 		{"an address nobody reaches", func(_ *testing.T, _ *joinFixture, j *Joiner) { j.Addresses[0] = netip.IPv4Unspecified() }, "--advertise"},
@@ -463,6 +469,8 @@ func (closed) NameTaken(context.Context, string, string) (bool, error) { return 
 func (c closed) RegisterPeer(context.Context, PeerRecord) error        { c.t.Error("registered"); return nil }
 func (c closed) NewestKeys(context.Context) (*Cluster, error)          { return c.self.Cluster(), nil }
 func (closed) Members() []string                                       { return nil }
+
+func (closed) LiveLevels() protocol.Peers { return nil }
 
 // FuzzBundle reads any bytes as a cluster's secrets.
 func FuzzBundle(f *testing.F) {

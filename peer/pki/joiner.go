@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"shoal/internal/cidrs"
+	"shoal/internal/rules/protocol"
 )
 
 const (
@@ -55,6 +56,8 @@ type Joined struct {
 	Members []string
 	// Advertise is the address that the cluster recorded for this peer.
 	Advertise netip.Addr
+	// Vetted is set if the admitting peer is at least as new as this one. It has then checked that no member is too old for this host.
+	Vetted bool
 }
 
 // Join tries the peers at the given addresses (host:port) in order. It stops at the first peer that admits this host, or that refuses for a
@@ -107,7 +110,11 @@ func (j Joiner) joinThrough(ctx context.Context, address string) (*Joined, error
 		return nil, err
 	}
 	defer conn.Close()
-	if err := j.checkHello(ctx, conn, address); err != nil {
+	var hello Hello
+	if err := call(ctx, conn.client, http.MethodGet, address, helloPath, nil, &hello); err != nil {
+		return nil, err
+	}
+	if err := j.checkHello(hello, conn, address); err != nil {
 		return nil, err
 	}
 	request, err := j.request(conn.Conn)
@@ -123,7 +130,7 @@ func (j Joiner) joinThrough(ctx context.Context, address string) (*Joined, error
 		if err != nil {
 			return nil, err
 		}
-		return &Joined{Peer: peer, Advertise: request.Addresses[0]}, nil
+		return &Joined{Peer: peer, Advertise: request.Addresses[0], Vetted: hello.Level >= protocol.Current}, nil
 	}
 	if response.Cluster == nil || !slices.Contains(response.Cluster.Pins(), PinOf(conn.ca)) {
 		return nil, fmt.Errorf("the peer at %s responded with the secrets of another cluster", address)
@@ -136,13 +143,12 @@ func (j Joiner) joinThrough(ctx context.Context, address string) (*Joined, error
 	if err != nil {
 		return nil, err
 	}
-	return &Joined{Peer: peer, Members: response.Members, Advertise: request.Addresses[0]}, nil
+	return &Joined{Peer: peer, Members: response.Members, Advertise: request.Addresses[0], Vetted: hello.Level >= protocol.Current}, nil
 }
 
-// checkHello compares the clocks before the token's secret is sent: a host with the wrong date cannot check a certificate's validity period.
-func (j Joiner) checkHello(ctx context.Context, conn *pinnedConn, address string) error {
-	var hello Hello
-	if err := call(ctx, conn.client, http.MethodGet, address, helloPath, nil, &hello); err != nil {
+// checkHello compares the levels and the clocks before the token's secret is sent. A host with the wrong date cannot check a certificate's validity.
+func (j Joiner) checkHello(hello Hello, conn *pinnedConn, address string) error {
+	if err := (protocol.Peers{hello.Name: protocol.Of(hello.Level, hello.Version)}).RefuseOld(); err != nil {
 		return err
 	}
 	now := j.Now()
@@ -172,7 +178,7 @@ func (j Joiner) request(conn *tls.Conn) (JoinRequest, error) {
 	}
 	return JoinRequest{
 		TokenID: j.Token.ID, TokenSecret: j.Token.Secret, Request: csr, Name: j.Name, Version: j.Version, Zone: j.Zone,
-		WireGuard: j.Pending.WireGuard.Public().String(), Time: j.Now(), Addresses: addresses, Port: j.Port,
+		WireGuard: j.Pending.WireGuard.Public().String(), Time: j.Now(), Addresses: addresses, Port: j.Port, Level: protocol.Current,
 		Keys: formatVersion, Domains: true, Guests: true, BehindNAT: j.BehindNAT, Witness: j.Witness, Uses: j.Uses,
 	}, nil
 }

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"shoal/internal/cidrs"
+	"shoal/internal/rules/protocol"
 )
 
 // Clock tells the time.
@@ -32,6 +33,8 @@ type Registry interface {
 	NewestKeys(ctx context.Context) (*Cluster, error)
 	// Members returns the gossip addresses of the peers believed alive, including this peer.
 	Members() []string
+	// LiveLevels returns the protocol levels of the full peers that are believed alive.
+	LiveLevels() protocol.Peers
 }
 
 // JoinServer admits new hosts to the cluster. Every full peer runs one.
@@ -84,7 +87,10 @@ func (s *JoinServer) Handler() http.Handler {
 // hello returns the peer's public information.
 func (p *Peer) hello(version string, now time.Time) Hello {
 	cluster := p.Cluster()
-	return Hello{ClusterID: cluster.ID, PeerID: p.ID, Name: p.Name, Version: version, Time: now, Links: cluster.links, Guests: true}
+	return Hello{
+		ClusterID: cluster.ID, PeerID: p.ID, Name: p.Name, Version: version, Level: protocol.Current,
+		Time: now, Links: cluster.links, Guests: true,
+	}
 }
 
 func reply(w http.ResponseWriter, status int, body any) {
@@ -144,6 +150,9 @@ func (s *JoinServer) admit(ctx context.Context, request JoinRequest, from netip.
 	}
 	token, err := s.checkToken(ctx, request, now)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.checkLevels(request); err != nil {
 		return nil, err
 	}
 	cluster := s.Peer.Cluster()
@@ -270,7 +279,7 @@ func (r JoinRequest) validate(cluster *Cluster) (PeerRecord, *x509.CertificateRe
 		return none, nil, refusal(ReasonMalformed, "%v", err)
 	}
 	return PeerRecord{
-		PeerID: id, Name: r.Name, Version: r.Version, Zone: r.Zone,
+		PeerID: id, Name: r.Name, Version: r.Version, Level: r.Level, Zone: r.Zone,
 		WireGuard: wireGuard, Addresses: r.Addresses, Port: r.Port,
 	}, csr, nil
 }

@@ -164,6 +164,9 @@ func (l *Link) deliver(conn *tls.Conn) error {
 		if err != nil {
 			return err
 		}
+		if err := l.config.RefuseService(peer.PeerID, service); err != nil {
+			return err
+		}
 		accepted.peer = peer
 	}
 	if accepted.Guest() && q.callers == TrustedAndGuests {

@@ -61,7 +61,7 @@ func (l *Link) EndRefused() {
 	conns := slices.Collect(maps.Keys(l.conns))
 	l.mu.Unlock()
 	for _, c := range conns {
-		if c.peer.PeerID != "" && l.refuse(c.peer) != nil {
+		if c.peer.PeerID != "" && errors.Join(l.refuse(c.peer), l.config.RefuseService(c.peer.PeerID, c.service)) != nil {
 			_ = c.Close() // the error is irrelevant for a refused peer
 		}
 	}

@@ -92,7 +92,7 @@ func (l *Link) dial(ctx context.Context, address, service, want string, connect 
 				return ErrNoService
 			}
 			conn.peer = peer
-			return nil
+			return l.config.RefuseService(peer.PeerID, service)
 		},
 	})
 	if err := conn.HandshakeContext(ctx); err != nil {

@@ -55,6 +55,8 @@ type Config struct {
 	Resolve func(peerID string) (string, error)
 	// Refuse, if set, may reject a peer whose certificate is valid, for example because it was removed from the cluster.
 	Refuse func(peer pki.PeerCertificate) error
+	// RefuseService, if set, may reject one service of a peer, in both directions.
+	RefuseService func(peerID, service string) error
 
 	HandshakeTimeout time.Duration // default 10 s
 	DialTimeout      time.Duration // for the TCP connection; default 5 s
@@ -89,6 +91,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Reserved == nil {
 		c.Reserved = func(netip.Addr) bool { return false }
+	}
+	if c.RefuseService == nil {
+		c.RefuseService = func(string, string) error { return nil }
 	}
 	if c.OpenPort == nil {
 		c.OpenPort = OpenPort

@@ -14,6 +14,7 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -307,6 +308,46 @@ func TestRemovedPeersAreRefused(t *testing.T) {
 	}
 	if _, err := b.Dial(t.Context(), removed, "raft"); err == nil || !strings.Contains(err.Error(), "was removed") {
 		t.Errorf("dialled a removed peer: %v", err)
+	}
+}
+
+func TestRefusedServiceClosesInBothDirections(t *testing.T) {
+	cluster := newCluster(t)
+	book := &addressBook{addresses: map[string]string{}}
+	var refusing atomic.Bool
+	a := open(t, member(t, cluster, "a", time.Now()), book, nil)
+	b := open(t, member(t, cluster, "b", time.Now()), book, func(c *Config) {
+		c.RefuseService = func(peerID, service string) error {
+			if refusing.Load() && peerID == a.config.Identity.ID && service == "shoal/raft" {
+				return errors.New("it is too old")
+			}
+			return nil
+		}
+	})
+	echo(t, a, "raft")
+	echo(t, b, "raft")
+	echo(t, b, "gossip")
+	earlier, err := a.Dial(t.Context(), b.config.Identity.ID, "raft")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer earlier.Close()
+	if _, err := roundTrip(earlier, "hello"); err != nil {
+		t.Fatal(err)
+	}
+	refusing.Store(true)
+	b.EndRefused()
+	if _, err := roundTrip(earlier, "hello"); err == nil {
+		t.Error("an open connection was not closed")
+	}
+	if _, err := rawRoundTrip(b.Addr().String(), "shoal/raft", a.config.Identity.Certificate()); err == nil {
+		t.Error("a new connection was accepted")
+	}
+	if _, err := b.Dial(t.Context(), a.config.Identity.ID, "raft"); err == nil || !strings.Contains(err.Error(), "too old") {
+		t.Errorf("dialed the refused service: %v", err)
+	}
+	if _, err := rawRoundTrip(b.Addr().String(), "shoal/gossip", a.config.Identity.Certificate()); err != nil {
+		t.Errorf("another service was refused too: %v", err)
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 
 	"shoal/internal/rules/guest"
 	"shoal/internal/rules/nodehealth"
+	"shoal/internal/rules/protocol"
+	"shoal/mesh/membership"
 	"shoal/peer/health/problems"
 	"shoal/peer/wire/adminapi"
 	"shoal/placement"
@@ -129,6 +131,16 @@ func peerProblems(status *adminapi.Status) (found []problems.Line) {
 		return append(found, problems.PeersLost.Line(subject, consequence, "it", lost[0]))
 	}
 	return append(found, problems.PeersLost.Line(subject, consequence, "them", "NAME"))
+}
+
+// tooOldProblems names the members whose connections this peer refuses for their version.
+func tooOldProblems(members []membership.Member) (found []problems.Line) {
+	for _, member := range members {
+		if member.TooOld() {
+			found = append(found, problems.TooOld.Line(member.Name, member.Tags.Level, protocol.Current))
+		}
+	}
+	return found
 }
 
 // failedNodeProblems names the other nodes that have failed while their peers respond. This node's symptom and a lost peer have their own lines.

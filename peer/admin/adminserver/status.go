@@ -69,7 +69,8 @@ func (s State) inspect(ctx context.Context, more ...func(context.Context, *admin
 	noteMissingVotes(out, nodes, own)
 	out.Ready = out.Ready && !slices.ContainsFunc(out.Shards, func(shard adminapi.ShardStatus) bool { return shard.Lost })
 	lines := slices.Concat(shardProblems(out.Shards, out.Name, s.NameOf), peerProblems(out), guestProblems(unfencedGuests(out.Guests, nodes)),
-		s.hostErrors(true), api, stored, failedNodeProblems(out, nodes), brakeProblems(nodes), pathProblems(out))
+		s.hostErrors(true), api, stored, failedNodeProblems(out, nodes), brakeProblems(nodes), pathProblems(out),
+		tooOldProblems(s.Roster.Members()))
 	out.Problems = problems.Texts(lines)
 	out.Conditions = alerts.WithLines(out.Conditions, append(lines, reportedByGuests(out.Guests, nodes)...))
 	return out, silent
@@ -201,7 +202,7 @@ func (s State) describePeers(ctx context.Context, out *adminapi.Status) {
 		if !seen[id] {
 			out.Peers = append(out.Peers, adminapi.PeerStatus{
 				PeerID: id, Name: record.Name, Zone: record.Zone, Version: record.Version, State: "not seen", Leaving: leaving[id],
-				Witness: record.Witness,
+				Witness: record.Witness, Level: record.Level,
 			})
 		}
 	}
@@ -226,6 +227,7 @@ func describeMember(member membership.Member) adminapi.PeerStatus {
 	return adminapi.PeerStatus{
 		PeerID: member.PeerID, Name: member.Name, Address: address, Zone: member.Tags.Zone, Version: member.Tags.Version,
 		State: member.Status.String(), Witness: member.Tags.Witness, Guest: member.Guest, BehindNAT: relay.Leads(member.Address),
+		Level: member.Tags.Level,
 	}
 }
 

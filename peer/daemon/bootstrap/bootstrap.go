@@ -87,6 +87,9 @@ func enter(ctx context.Context, cfg config.Config, retrier *Retrier) (*Entry, er
 	}
 	if err == nil {
 		e.saveChoice()
+		if e.Start != Resuming || e.Self.Guest() { // the others have yet to check their guests
+			e.endFirstStart()
+		}
 	}
 	return e, err
 }
@@ -194,6 +197,11 @@ func (e *Entry) join(ctx context.Context) error {
 	if err := checkDomain(e.Config, e.Self); err != nil {
 		return Final{errors.Join(err, e.recordStart(0))}
 	}
+	if !joined.Vetted {
+		if err := e.refuseOldPeers(ctx); err != nil {
+			return errors.Join(err, e.recordStart(0))
+		}
+	}
 	e.log.Info("joined the cluster", "cluster", e.Self.Cluster().ID, "peer", e.Self.ID, "name", e.Self.Name, "guest", e.Self.Guest())
 	return e.recordStart(0)
 }
@@ -203,6 +211,9 @@ func (e *Entry) resume(ctx context.Context) error {
 		return err
 	}
 	e.Seeds = append(e.Seeds, e.Config.Dir().Seeds()...)
+	if err := e.refuseOldPeers(ctx); err != nil {
+		return err
+	}
 	if e.Self.Guest() {
 		return e.resumeGuest(ctx)
 	}

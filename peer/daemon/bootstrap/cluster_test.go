@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 
 	"shoal/consensus/consensustest"
+	"shoal/internal/rules/protocol"
 	"shoal/mesh/membership"
 	"shoal/peer/daemon/config"
 	"shoal/peer/node"
@@ -28,7 +29,8 @@ import (
 
 var quiet = slog.New(slog.DiscardHandler)
 
-func init() { resumeTimeout, cloneTimeout = time.Minute, time.Minute } // no test waits for them, and the machine may be busy
+// No test waits for these timeouts, and the machine may be busy.
+func init() { resumeTimeout, cloneTimeout, levelTimeout = time.Minute, time.Minute, time.Minute }
 
 // cluster has a real store, and full peers that serve joining and returning over TLS on loopback.
 type cluster struct {
@@ -113,7 +115,7 @@ func (c *cluster) serve(name string, keys *pki.Cluster) *trustedPeer {
 		PeerID: p.self.ID, Name: name, Advertise: p.address, Packets: must(net.ListenPacket("udp", "127.0.0.1:0")),
 		Streams:    must(p.link.Listen("gossip")),
 		DialStream: func(context.Context, netip.AddrPort) (net.Conn, error) { return nil, errors.ErrUnsupported },
-		Keys:       keys.GossipKeys(), Logger: quiet,
+		Keys:       keys.GossipKeys(), Logger: quiet, Tags: membership.Tags{Level: protocol.Current},
 	}))
 	c.t.Cleanup(func() { _ = members.Shutdown() })
 	joins := &JoinServer{Self: p.self, Version: "new", Endpoint: p.address, Members: members, Records: c.records, Client: c.api, Clock: c, Log: quiet}

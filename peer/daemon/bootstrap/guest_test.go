@@ -38,7 +38,7 @@ func refused(t *testing.T, err error, reason string) {
 func holdsOnlyItsOwnKeys(t *testing.T, dir string) {
 	t.Helper()
 	allowed := []string{
-		"identity.json", "guest.json", "peer.key", "wireguard.key", "machine.json", "incarnation", "peers.json", "used-token", "address.json",
+		"identity.json", "guest.json", "peer.key", "wireguard.key", "machine.json", "incarnation", "peers.json", "used-token", "address.json", "level",
 	}
 	check(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {

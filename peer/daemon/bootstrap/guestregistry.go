@@ -169,7 +169,7 @@ func (k Known) UpdateGuest(ctx context.Context, reported pki.PeerRecord, from ne
 	}
 	moved := reported.Endpoint() != record.Endpoint() || reported.BehindNAT != record.BehindNAT
 	readdressed := !slices.Equal(reported.Addresses, record.Addresses)
-	if !moved && !readdressed && reported.Version == record.Version {
+	if !moved && !readdressed && reported.Version == record.Version && reported.Level == record.Level {
 		return record, standing, nil
 	}
 	if since := k.Clock.Now().Sub(record.Changed); since >= 0 && since < moveEvery {
@@ -195,6 +195,7 @@ func (k Known) UpdateGuest(ctx context.Context, reported pki.PeerRecord, from ne
 		r.Port = reported.Port
 		r.BehindNAT = reported.BehindNAT
 		r.Version = reported.Version
+		r.Level = reported.Level
 		r.Changed = k.Clock.Now()
 	})
 	return record, standing, err

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"time"
 
 	"golang.org/x/term"
@@ -17,6 +18,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/consensus"
+	"shoal/internal/rules/protocol"
 	"shoal/mesh/membership"
 	"shoal/peer/pki"
 	"shoal/peer/pki/kube"
@@ -94,6 +96,13 @@ func (r registry) Members() []string {
 		addresses = append(addresses, address.String())
 	}
 	return addresses
+}
+
+// LiveLevels implements pki.Registry.
+func (r registry) LiveLevels() protocol.Peers {
+	return membership.Levels(slices.DeleteFunc(slices.Clone(r.JoinServer.Members.Members()), func(m membership.Member) bool {
+		return m.Status != membership.Alive
+	}))
 }
 
 // NewestKeys implements pki.Registry. It returns nil if the stored keys are sealed with an encryption key that this peer does not have yet.

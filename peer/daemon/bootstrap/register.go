@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal/consensus"
+	"shoal/internal/rules/protocol"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
 )
@@ -31,6 +32,7 @@ func (e *Entry) Register(ctx context.Context, group *errgroup.Group, r *records.
 		return r.Register(ctx, alive, pki.PeerRecord{
 			PeerID: e.Self.ID, Name: e.Self.Name, Version: e.Config.Version, Zone: e.Config.Zone, Witness: e.Config.Witness,
 			WireGuard: e.Self.WireGuard.Public(), Addresses: []netip.Addr{e.Address}, Port: e.Config.Port, Joined: joined,
+			Level: protocol.Current,
 		})
 	}
 	later := func() {

@@ -44,6 +44,13 @@ var (
 		Fix:    "Start it, or [remove it](node-maintenance.md#remove-a-failed-node)",
 		Topic:  "peers", CoveredBy: []*Alert{AlertPeerLost},
 	})
+	TooOld = problem(Problem{
+		Phrase: "is refused for its version",
+		Text:   "%s is refused for its version, %s (install %s on its host, and reboot it)",
+		Cause:  "The peer is [older than the last release](upgrades.md#skip-a-release). The others treat it as down",
+		Fix:    "Stop its peer, install the version of the other peers, and reboot the host",
+		Topic:  "peers",
+	})
 	Crashes = problem(Problem{
 		Phrase: "crashes at each start",
 		Text:   "%s crashes at each start, %d times so far, and says: %s (fix that on its host; full log: journalctl -u peer -n 50)",

@@ -8,8 +8,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 
 	"shoal/internal/atomicfile"
+	"shoal/internal/rules/protocol"
 	"shoal/peer/pki"
 )
 
@@ -134,7 +136,8 @@ func (d Dir) HoldsStore() bool {
 // Forget removes the cluster's state from the directory after the peer has left. Images are kept, because the next cluster may use them.
 func (d Dir) Forget() error {
 	return errors.Join(d.Set(Left), pki.Forget(string(d)), removeAll(d.Store(), d.History(), d.Kubeconfig(), d.Node(), d.seeds(),
-		d.path(incarnationFile), d.path(string(Founded)), d.path(string(Witness)), d.Registry(), d.usedToken(), d.Address(), d.DirectPaths()))
+		d.path(incarnationFile), d.path(string(Founded)), d.path(string(Witness)), d.Registry(), d.usedToken(), d.Address(), d.DirectPaths(),
+		d.level()))
 }
 
 // ForgetTrusted removes the data that only a full peer may hold. It does not touch the identity.
@@ -162,6 +165,20 @@ func (d Dir) UsedToken() string {
 // NoteUsedToken stores the ID that UsedToken returns. The ID is not secret.
 func (d Dir) NoteUsedToken(id string) error {
 	return atomicfile.Write(d.usedToken(), []byte(id), atomicfile.Durable)
+}
+
+func (d Dir) level() string { return d.path("level") }
+
+// Level returns the newest protocol level with which a peer has started here, or 0 if none is recorded.
+func (d Dir) Level() protocol.Level {
+	text, _ := os.ReadFile(d.level())
+	level, _ := strconv.ParseUint(string(text), 10, 8)
+	return protocol.Level(level)
+}
+
+// NoteLevel stores the level that Level returns.
+func (d Dir) NoteLevel(level protocol.Level) error {
+	return atomicfile.Write(d.level(), []byte(strconv.Itoa(int(level))), atomicfile.Durable)
 }
 
 // Mark is the name of an empty marker file, which records a fact about the directory's peer.

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/consensus"
+	"shoal/internal/rules/protocol"
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"
 	"shoal/peer/pki"
@@ -153,7 +154,7 @@ func (r *Roster) update() {
 func guestMember(record pki.PeerRecord, node guestNode) membership.Member {
 	member := membership.Member{
 		PeerID: record.PeerID, Name: record.Name, Address: Address(record), Status: membership.Failed, Guest: true,
-		Tags: membership.Tags{Zone: record.Zone, Version: record.Version, MTU: node.mtu},
+		Tags: membership.Tags{Zone: record.Zone, Version: record.Version, Level: protocol.Of(record.Level, record.Version), MTU: node.mtu},
 	}
 	if node.alive {
 		member.Status = membership.Alive

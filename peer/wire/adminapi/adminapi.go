@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/internal/rules/protocol"
 	"shoal/peer/health/alerts"
 	"shoal/peer/health/crashlog"
 	"shoal/peer/wire/backupplan"
@@ -97,6 +98,8 @@ type PeerStatus struct {
 	Address string `json:"address"` // host:port
 	Zone    string `json:"zone,omitempty"`
 	Version string `json:"version"`
+	// Level is read with [protocol.Of].
+	Level protocol.Level `json:"level,omitempty"`
 	// State is the gossip state: alive, failed or left. It is "not seen" for a recorded peer that gossip does not know, or
 	// PeerRemoved.
 	State string `json:"state"`

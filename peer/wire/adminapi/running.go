@@ -1,9 +1,13 @@
 package adminapi
 
+import "shoal/internal/rules/protocol"
+
 // Running is a peer's report on its binary and health to the process that drives an upgrade.
 type Running struct {
 	Version string `json:"version"`
-	// Digest is the SHA-256 of the binary, in hexadecimal. It is empty for a peer that is too old to report it.
+	// Level is read with [protocol.Of].
+	Level protocol.Level `json:"level,omitempty"`
+	// Digest is the SHA-256 of the binary, in hexadecimal.
 	Digest  string            `json:"digest,omitempty"`
 	Arch    string            `json:"arch,omitempty"`
 	Formats map[string]Format `json:"formats,omitempty"`
