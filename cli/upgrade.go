@@ -5,20 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
+	"k8s.io/client-go/kubernetes"
 
-	"shoal/cli/client"
 	"shoal/cli/client/setup"
 	"shoal/cli/client/stdio"
 	"shoal/internal/sleep"
 	"shoal/peer/maintenance/upgrade"
-	"shoal/peer/maintenance/upgrade/swap"
 	"shoal/peer/wire/adminapi"
 )
 
@@ -52,38 +49,22 @@ func (u *upgradeCommand) Run(ctx context.Context, root *grammar, std stdio.Strea
 		return err
 	}
 	var printMu sync.Mutex
-	r := &rollingUpgrade{client: root.local(), dataDir: root.DataDir, programs: programs, only: u.Here, timeout: u.Timeout}
+	r := &rollingUpgrade{client: root.local(), programs: programs, only: u.Here, timeout: u.Timeout}
+	r.api = func() (kubernetes.Interface, error) { return ownAPI(root.DataDir) }
 	r.say = func(format string, args ...any) {
 		printMu.Lock()
 		defer printMu.Unlock()
 		fmt.Fprintln(std.Out, stdio.Plain(fmt.Sprintf(format, args...))) // a guest controls some of this text
 	}
-	cluster, err := r.observe(ctx)
+	cluster, err := r.begin(ctx)
 	if err != nil {
-		return err
-	}
-	if err := r.checkFeasible(cluster); err != nil {
 		return err
 	}
 	if u.Check {
 		cluster.Disrupted = r.disrupted(ctx)
 		return r.printPlan(cluster, r.guestSteps(ctx), std)
 	}
-	switch {
-	case !slices.ContainsFunc(r.steps(cluster), func(s upgrade.Step) bool { return s.Act == upgrade.Replace }):
-		err = r.finish(cluster)
-	case r.onGuest: // a guest's restart affects no other host
-		err = r.run(ctx)
-	default:
-		err = r.withUpgradeLease(ctx, r.run)
-	}
-	switch {
-	case len(r.guests) == 0:
-		return err
-	case err != nil:
-		return fmt.Errorf("%w; the guests wait for the full peers", err)
-	}
-	return r.upgradeGuests(ctx, r.guestSteps(ctx), r.replace)
+	return r.upgradeAll(ctx, cluster)
 }
 
 // readPrograms unpacks and inspects the binaries, or this binary if no file is given. Each must be for a different architecture.
@@ -123,21 +104,75 @@ func readPrograms(ctx context.Context, files []string, unpacked string) ([]upgra
 	return programs, nil
 }
 
+// upgradePeer is the local peer, through which an upgrade reaches all hosts.
+type upgradePeer interface {
+	Status(ctx context.Context) (*adminapi.Status, error)
+	Program(ctx context.Context, peerID string) (*adminapi.Running, error)
+	ReplaceProgram(ctx context.Context, peerID string, next adminapi.Next) error
+}
+
 // rollingUpgrade is a rolling upgrade in progress.
 type rollingUpgrade struct {
-	client   *adminapi.Client
-	dataDir  string
+	client   upgradePeer
+	api      func() (kubernetes.Interface, error)
 	programs []upgrade.Program
 	only     bool // upgrade only this host
 	timeout  time.Duration
 	say      func(format string, args ...any)
-	// guests are upgraded after the full peers, and onGuest is set if this host is a guest. observe sets both.
+
+	// begin sets the other fields. guests are upgraded after the full peers, and onGuest is set if this host is a guest.
 	guests  []upgrade.Host
 	onGuest bool
+	// wasAlive has the IDs of the hosts that were alive before the first restart.
+	wasAlive map[string]bool
 }
 
-// run upgrades the hosts in order, each as soon as the cluster can tolerate the restart of its peer.
-func (r *rollingUpgrade) run(ctx context.Context) error {
+// begin observes the cluster, and returns an error if it cannot be upgraded. It changes nothing.
+func (r *rollingUpgrade) begin(ctx context.Context) (upgrade.Cluster, error) {
+	status, err := r.client.Status(ctx)
+	if err != nil {
+		return upgrade.Cluster{}, err
+	}
+	r.onGuest = status.Guest
+	if r.onGuest && !r.only {
+		return upgrade.Cluster{}, errors.New("this peer is a guest: run `peer upgrade` on a full peer, or upgrade only this host with --here")
+	}
+	if err := r.refuseOld(ctx, status); err != nil {
+		return upgrade.Cluster{}, err
+	}
+	if !r.only {
+		r.guests = guestsOf(status)
+	}
+	cluster := r.inspect(ctx, status)
+	r.wasAlive = map[string]bool{}
+	for _, host := range slices.Concat(cluster.Hosts, r.guests) {
+		r.wasAlive[host.ID] = host.Alive
+	}
+	return cluster, r.checkFeasible(cluster)
+}
+
+// upgradeAll upgrades the full peers, and then the guests.
+func (r *rollingUpgrade) upgradeAll(ctx context.Context, cluster upgrade.Cluster) (err error) {
+	switch {
+	case !slices.ContainsFunc(r.steps(cluster), func(s upgrade.Step) bool { return s.Act == upgrade.Replace }):
+		err = r.finish(cluster)
+	case r.onGuest: // a guest's restart affects no other host
+		err = r.run(ctx, ctx)
+	default:
+		err = r.runWithLease(ctx)
+	}
+	switch {
+	case len(r.guests) == 0:
+		return err
+	case err != nil:
+		return fmt.Errorf("%w; the guests wait for the full peers", err)
+	}
+	return r.upgradeGuests(ctx, r.guestSteps(ctx), r.replace)
+}
+
+// run upgrades the hosts in order, each as soon as the cluster can tolerate the restart of its peer. leased ends when the upgrade Lease is
+// lost. run then still waits for a host that is restarting, and returns errLeaseLost instead of beginning the next one.
+func (r *rollingUpgrade) run(ctx, leased context.Context) error {
 	var held waiting
 	begun := time.Now()
 	for {
@@ -146,10 +181,15 @@ func (r *rollingUpgrade) run(ctx context.Context) error {
 			return err
 		}
 		cluster.Disrupted = r.disrupted(ctx)
-		step, why := cluster.Next(r.steps(cluster))
+		steps := r.steps(cluster)
+		step, why := cluster.Next(steps)
 		switch {
-		case step == nil && (why == "" || time.Since(begun) > unreachableGrace):
+		case ctx.Err() != nil:
+			return errInterrupted
+		case step == nil && !r.awaits(steps, time.Since(begun)):
 			return r.finish(cluster)
+		case step != nil && leased.Err() != nil:
+			return errLeaseLost
 		case step != nil && why == "":
 			if shards := cluster.Pauses(step.Host.ID); len(shards) > 0 {
 				r.say("%s is the only voter of %d shards: the API is unavailable while it restarts", step.Host.Name, len(shards))
@@ -175,8 +215,22 @@ func (r *rollingUpgrade) run(ctx context.Context) error {
 	}
 }
 
-// unreachableGrace is how long a peer may be unreachable before the upgrade skips it.
-const unreachableGrace = 15 * time.Second
+// How long a host may be unreachable before the upgrade skips it.
+const (
+	unreachableGrace = 15 * time.Second
+	// reconnectGrace applies to a host that was alive at the beginning. A slow restart of another peer can make it look lost.
+	reconnectGrace = 3 * time.Minute
+)
+
+// awaits reports whether an unreachable host is still worth waiting for.
+func (r *rollingUpgrade) awaits(steps []upgrade.Step, waited time.Duration) bool {
+	return slices.ContainsFunc(steps, func(s upgrade.Step) bool {
+		if r.wasAlive[s.Host.ID] {
+			return s.Act == upgrade.Absent && waited < reconnectGrace
+		}
+		return s.Act == upgrade.Absent && waited < unreachableGrace
+	})
+}
 
 var errInterrupted = errors.New("interrupted: an upgrade that has begun on a host continues there; run the same command again for the other hosts")
 
@@ -203,102 +257,11 @@ func (w *waiting) note(r *rollingUpgrade, host, why string) error {
 	return nil
 }
 
-// observe gets the cluster's status from the local peer, and through that peer each full peer's report on its binary.
-func (r *rollingUpgrade) observe(ctx context.Context) (upgrade.Cluster, error) {
-	status, err := r.client.Status(ctx)
-	if err != nil {
-		return upgrade.Cluster{}, err
-	}
-	r.onGuest = status.Guest
-	if r.onGuest {
-		if !r.only {
-			return upgrade.Cluster{}, errors.New("this peer is a guest: run `peer upgrade` on a full peer, or upgrade only this host with --here")
-		}
-		status.Peers = status.Guests
-	}
-	if !r.only {
-		r.guests = clusterOf(&adminapi.Status{Peers: status.Guests}).Hosts
-	}
-	cluster := clusterOf(status)
-	r.askHosts(ctx, cluster.Hosts)
-	return cluster, nil
-}
-
-func unasked(host upgrade.Host) bool { return host.Alive && host.Running == nil }
-
-// askHosts sets Running for each live host that lacks it.
-func (r *rollingUpgrade) askHosts(ctx context.Context, hosts []upgrade.Host) {
-	var requests errgroup.Group
-	requests.SetLimit(32)
-	for i := range hosts {
-		if host := &hosts[i]; unasked(*host) {
-			requests.Go(func() error {
-				host.Running = r.running(ctx, host.ID)
-				return nil
-			})
-		}
-	}
-	_ = requests.Wait() // a host that does not respond has no Running
-}
-
-// digestTimeout bounds a peer's response about its binary. For the first one the peer hashes the binary, which takes long on a slow or busy host.
-const digestTimeout = 90 * time.Second
-
-// running returns a peer's report on its binary, or nil if the peer does not respond. The report is empty if the peer is too old
-// for the call.
-func (r *rollingUpgrade) running(ctx context.Context, peerID string) *adminapi.Running {
-	ctx, cancel := context.WithTimeout(ctx, digestTimeout)
-	defer cancel()
-	switch running, err := r.client.Program(ctx, peerID); {
-	case errors.Is(err, adminapi.ErrUnknownCall):
-		return &adminapi.Running{}
-	case err != nil:
-		return nil
-	default:
-		return running
-	}
-}
-
-// clusterOf converts a peer's status to the input of the upgrade plan.
-func clusterOf(status *adminapi.Status) upgrade.Cluster {
-	var cluster upgrade.Cluster
-	names := map[string]string{}
-	for _, peer := range status.Peers {
-		names[peer.PeerID] = peer.Name
-		if peer.Gone() {
-			continue
-		}
-		host := upgrade.Host{
-			ID: peer.PeerID, Name: peer.Name, Here: peer.PeerID == status.PeerID, Alive: peer.State == "alive", Version: peer.Version,
-			CannotVote: peer.CannotVote,
-		}
-		if peer.Maintenance != nil {
-			host.Maintenance = peer.Maintenance.Kind
-		}
-		cluster.Hosts = append(cluster.Hosts, host)
-	}
-	for _, shard := range status.Shards {
-		s := upgrade.Shard{Number: shard.Shard, Leader: shard.Leader, Voters: shard.Voters, Missing: shard.Missing}
-		if shard.Trouble != "" || shard.Quarantine != "" || len(shard.Quarantined) > 0 || len(shard.Moves) > 0 {
-			shard.Missing, shard.Lost = nil, false // the plan evaluates missing voters itself
-			s.Trouble = "is not settled: " + client.ShardState(names, shard)
-		}
-		cluster.Shards = append(cluster.Shards, s)
-	}
-	return cluster
-}
-
 // steps returns the steps that this command is responsible for: all of them, or only this host's with --here.
 func (r *rollingUpgrade) steps(cluster upgrade.Cluster) []upgrade.Step {
 	steps := upgrade.Steps(cluster.Hosts, r.programs)
 	if r.only {
 		steps = slices.DeleteFunc(steps, func(s upgrade.Step) bool { return !s.Host.Here })
-		for i := range steps { // a local peer that is too old for uploads is replaced directly
-			if own := slices.IndexFunc(r.programs, func(p upgrade.Program) bool { return p.Arch == runtime.GOARCH }); steps[i].Act ==
-				upgrade.ByHand && own >= 0 {
-				steps[i].Act, steps[i].Program = upgrade.Replace, r.programs[own]
-			}
-		}
 	}
 	return steps
 }
@@ -309,14 +272,8 @@ func (r *rollingUpgrade) checkFeasible(cluster upgrade.Cluster) error {
 		switch host := step.Host; step.Act {
 		case upgrade.Lacking:
 			return fmt.Errorf("%s is %s, and no file for that architecture was given: add one; nothing was changed", host.Name, host.Running.Arch)
-		case upgrade.ByHand:
-			if host.Here {
-				return fmt.Errorf("peers of version %s accept no binary from other peers: copy the new binary to every host and run `./peer "+
-					"upgrade --here` there as root; each host waits for its turn",
-					host.Version)
-			}
 		case upgrade.Replace:
-			if step.Program.Formats == nil || host.Running.Formats == nil {
+			if step.Program.Formats == nil {
 				continue // the host's peer checks the formats when it stages the binary
 			}
 			if err := step.Program.Formats.Follows(host.Running.Formats); err != nil {
@@ -334,19 +291,15 @@ const restartTimeout = 10 * time.Minute
 func (r *rollingUpgrade) replace(ctx context.Context, step upgrade.Step) error {
 	begun := time.Now()
 	host, next := step.Host, step.Program
-	if host.Running.Digest == "" {
-		if err := r.replaceOlder(ctx, next); err != nil {
-			return fmt.Errorf("%s: %w", host.Name, err)
-		}
-		r.say("%s: version %s replaced %s in %s", host.Name, next.Version, host.Version, time.Since(begun).Round(100*time.Millisecond))
-		return nil
-	}
 	file, err := os.Open(next.Path)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
 	if err := r.client.ReplaceProgram(ctx, host.ID, adminapi.Next{Content: file, Size: next.Size, Digest: next.Digest}); err != nil {
+		if ctx.Err() != nil {
+			return errInterrupted
+		}
 		return fmt.Errorf("%s did not accept the binary, and keeps running the old version: %w", host.Name, err)
 	}
 	poll := sleep.Poll{Every: 200 * time.Millisecond, Timeout: restartTimeout - time.Since(begun)}
@@ -371,24 +324,4 @@ func (r *rollingUpgrade) replace(ctx context.Context, step upgrade.Step) error {
 			host.Name, restartTimeout, upgrade.Previous)
 	}
 	return errInterrupted
-}
-
-// replaceOlder stages and swaps the binary from this process, for a local peer that is too old to accept an upload.
-func (r *rollingUpgrade) replaceOlder(ctx context.Context, program upgrade.Program) error {
-	socket := filepath.Join(r.dataDir, client.SocketName)
-	path, err := swap.Program(ctx, socket)
-	if err != nil {
-		return err
-	}
-	file, err := os.Open(program.Path)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	next, err := upgrade.Stage(ctx, path, file, program.Size, program.Digest, upgrade.First())
-	if err != nil {
-		return err
-	}
-	exchange := swap.Swap{Socket: socket, Client: r.client, Next: next, Say: func(line string) { r.say("%s", line) }}
-	return exchange.Run(ctx)
 }

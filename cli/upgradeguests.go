@@ -29,12 +29,30 @@ const (
 // can hold up the upgrade of another host.
 func (r *rollingUpgrade) guestSteps(ctx context.Context) []upgrade.Step {
 	hosts := slices.Clone(r.guests)
-	// A guest behind NAT needs a moment after its relay has restarted. One that does not respond gets no step.
-	_ = sleep.Until(ctx, sleep.Poll{Every: time.Second, Timeout: unreachableGrace}, func() (string, error) {
+	// A guest looks lost for a while after its feeder or its relay has restarted. A peer that has just started may not list it at all.
+	for begun := time.Now(); len(hosts) > 0; {
+		if status, err := r.client.Status(ctx); err == nil {
+			hosts = withCurrent(hosts, guestsOf(status))
+		}
 		r.askHosts(ctx, hosts)
-		return sleep.Unless(!slices.ContainsFunc(hosts, unasked), "a guest has not responded"), nil
-	})
+		if !r.awaits(upgrade.Steps(hosts, r.programs), time.Since(begun)) || sleep.For(ctx, time.Second) != nil {
+			break
+		}
+	}
 	return upgrade.Steps(hosts, r.programs)
+}
+
+// withCurrent updates the hosts that have not responded yet, and adds those that are new.
+func withCurrent(hosts, current []upgrade.Host) []upgrade.Host {
+	for _, host := range current {
+		switch i := slices.IndexFunc(hosts, func(h upgrade.Host) bool { return h.ID == host.ID }); {
+		case i < 0:
+			hosts = append(hosts, host)
+		case hosts[i].Running == nil:
+			hosts[i] = host
+		}
+	}
+	return hosts
 }
 
 // upgradeGuests runs after all full peers, because a feeder also serves the guests of the release before its own.

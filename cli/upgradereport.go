@@ -36,8 +36,6 @@ func (r *rollingUpgrade) describe(step upgrade.Step) string {
 	switch step.Act {
 	case upgrade.Absent:
 		return "nothing: the peer is unreachable; run the same command again when it is back"
-	case upgrade.ByHand:
-		return "nothing: its version accepts no binary from other peers; run `peer upgrade --here` with the new binary on that host"
 	case upgrade.Lacking:
 		return "nothing: no file for its architecture, " + step.Host.Running.Arch + ", was given"
 	default:

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"time"
@@ -10,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+	coordinationv1 "k8s.io/client-go/kubernetes/typed/coordination/v1"
 	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 	"k8s.io/klog/v2"
@@ -31,8 +33,11 @@ type upgradeLock struct {
 // RecordEvent implements resourcelock.Interface. The elector calls it synchronously when it gains or loses the Lease.
 func (l *upgradeLock) RecordEvent(what string) { l.acquired = l.acquired || what == "became leader" }
 
-// withUpgradeLease runs do while holding the upgrade Lease. It waits if another upgrade holds the Lease.
-func (r *rollingUpgrade) withUpgradeLease(ctx context.Context, do func(context.Context) error) error {
+// errLeaseLost means that the Lease could not be renewed, as while the API is down for a slow restart.
+var errLeaseLost = errors.New("the upgrade's Lease was lost")
+
+// runWithLease calls run while holding the upgrade Lease, and takes the Lease again whenever it was lost.
+func (r *rollingUpgrade) runWithLease(ctx context.Context) error {
 	client, err := r.api()
 	if err != nil {
 		return err
@@ -41,6 +46,17 @@ func (r *rollingUpgrade) withUpgradeLease(ctx context.Context, do func(context.C
 	if _, err := leases.Leases(metav1.NamespaceSystem).Get(ctx, upgradeLeaseName, metav1.GetOptions{}); err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("the cluster is unreachable, so nothing was changed: %w", err)
 	}
+	for {
+		err := r.withUpgradeLease(ctx, leases, func(leased context.Context) error { return r.run(ctx, leased) })
+		if !errors.Is(err, errLeaseLost) {
+			return err
+		}
+		r.say("%s while the API was unavailable: taking it again before the next host", err)
+	}
+}
+
+// withUpgradeLease acquires the upgrade Lease and calls do, whose context ends if the Lease is lost. It waits if another upgrade holds the Lease.
+func (r *rollingUpgrade) withUpgradeLease(ctx context.Context, leases coordinationv1.LeasesGetter, do func(context.Context) error) error {
 	host, err := os.Hostname()
 	if err != nil {
 		return err
@@ -80,9 +96,9 @@ func (r *rollingUpgrade) withUpgradeLease(ctx context.Context, do func(context.C
 	return <-result
 }
 
-// api returns a client of the cluster that fails over between peers.
-func (r *rollingUpgrade) api() (kubernetes.Interface, error) {
-	config, err := connect.OwnCluster(r.dataDir)
+// ownAPI returns a client of the local peer's cluster that fails over between peers.
+func ownAPI(dataDir string) (kubernetes.Interface, error) {
+	config, err := connect.OwnCluster(dataDir)
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/consensus"
+	"shoal/internal/rules/protocol"
 	"shoal/peer/maintenance/upgrade"
 	"shoal/peer/state/feed"
 	"shoal/peer/transport/noderpc"
@@ -68,11 +69,7 @@ func (p *Programs) Running(ctx context.Context, peerID string) (*adminapi.Runnin
 		return nil, ErrGuest
 	}
 	running := new(adminapi.Running)
-	err := p.Calls.Post(ctx, peerID, noderpc.ProgramPath, struct{}{}, running)
-	if errors.Is(err, noderpc.ErrUnknownCall) {
-		return &adminapi.Running{}, nil
-	}
-	return running, err
+	return running, p.Calls.Post(ctx, peerID, noderpc.ProgramPath, struct{}{}, running)
 }
 
 func (p *Programs) own(ctx context.Context) (*adminapi.Running, error) {
@@ -80,22 +77,14 @@ func (p *Programs) own(ctx context.Context) (*adminapi.Running, error) {
 	if err != nil {
 		return nil, err
 	}
-	formats, err := p.formats()
+	formats, err := upgrade.Here(p.DataDir)
 	if err != nil {
 		return nil, err
 	}
 	return &adminapi.Running{
-		Version: p.Version, Digest: digest, Arch: runtime.GOARCH, Formats: formats, Busy: p.busy(ctx), Last: p.lastExchange(),
+		Version: p.Version, Level: protocol.Current, Digest: digest, Arch: runtime.GOARCH, Formats: formats,
+		Busy: p.busy(ctx), Last: p.lastExchange(),
 	}, nil
-}
-
-// formats returns the data formats that the next binary must be able to read.
-func (p *Programs) formats() (upgrade.Formats, error) {
-	formats, err := upgrade.Here(p.DataDir)
-	if err == nil && p.Guests != nil && len(p.Guests.All()) > 0 {
-		formats.WithGuests()
-	}
-	return formats, err
 }
 
 // lastExchange returns the record of the last replacement of the binary, or nil if there is none.
@@ -198,7 +187,7 @@ func (p *Programs) install(ctx context.Context, digest string, size int64, conte
 	if err != nil {
 		return err
 	}
-	formats, err := p.formats()
+	formats, err := upgrade.Here(p.DataDir)
 	if err != nil {
 		return err
 	}

@@ -20,8 +20,7 @@ var shared = map[string]bool{"log entry": true, "snapshot of a shard": true}
 // identityDir is the format of the identity directory, which stays at the older version until a cluster key is rotated.
 const identityDir = "identity folder"
 
-// socketHolderFormat is the protocol between a peer and its socket holder (package sockholder). It stores no data, so it never prevents a
-// downgrade to a binary without it.
+// socketHolderFormat is the protocol between a peer and its socket holder (package sockholder). It stores no data.
 const socketHolderFormat = "stand-in"
 
 // volumeReplica is the format of a volume replica. Only a host that has a replica writes it.
@@ -49,11 +48,8 @@ func Here(dataDir string) (Formats, error) {
 	return here, nil
 }
 
-// guestRecords exist while the cluster has a guest. A binary without this format would accept guests as ordinary nodes.
+// guestRecords is the format of the records of guests.
 const guestRecords = "records of guests"
-
-// WithGuests records that the cluster has guests.
-func (f Formats) WithGuests() { f[guestRecords] = adminapi.Format{Oldest: 1, Newest: 1, Writes: 1} }
 
 // Own returns this binary's formats. A change that raises the version of a format must also raise it here.
 func Own() Formats {
@@ -66,17 +62,6 @@ func Own() Formats {
 		socketHolderFormat:    {Oldest: 1, Newest: 1},
 		volumeReplica:         {Oldest: 1, Newest: 1},
 		guestRecords:          {Oldest: 1, Newest: 1},
-	}
-}
-
-// First returns the formats of the first release, whose binary cannot report them.
-func First() Formats {
-	return Formats{
-		identityDir:           {Oldest: 1, Newest: 1, Writes: 1},
-		"store folder":        {Oldest: 1, Newest: 2, Writes: 2},
-		"log of the replicas": {Oldest: 1, Newest: 1, Writes: 1},
-		"log entry":           {Oldest: 1, Newest: 4, Writes: 4},
-		"snapshot of a shard": {Oldest: 1, Newest: 1, Writes: 1},
 	}
 }
 

@@ -49,7 +49,6 @@ const (
 	Done    Act = iota // the host already runs the target binary
 	Replace            // the host's binary must be replaced
 	Absent             // the peer is down or unreachable
-	ByHand             // the peer is too old to accept an uploaded binary
 	Lacking            // no binary was given for the host's architecture
 )
 
@@ -81,21 +80,18 @@ func Steps(hosts []Host, programs []Program) []Step {
 
 func stepOf(host Host, programs []Program) Step {
 	step := Step{Host: host}
-	switch {
-	case !host.Alive || host.Running == nil:
+	if !host.Alive || host.Running == nil {
 		step.Act = Absent
-	case host.Running.Digest == "":
-		step.Act = ByHand
-	default:
-		i := slices.IndexFunc(programs, func(p Program) bool { return p.Arch == host.Running.Arch })
-		if i < 0 {
-			step.Act = Lacking
-			return step
-		}
-		step.Program = programs[i]
-		if host.Running.Digest != step.Program.Digest {
-			step.Act = Replace
-		}
+		return step
+	}
+	i := slices.IndexFunc(programs, func(p Program) bool { return p.Arch == host.Running.Arch })
+	if i < 0 {
+		step.Act = Lacking
+		return step
+	}
+	step.Program = programs[i]
+	if host.Running.Digest != step.Program.Digest {
+		step.Act = Replace
 	}
 	return step
 }

@@ -29,7 +29,6 @@ func TestSteps(t *testing.T) {
 	}{
 		{"the host of the one who drives is last", func(*Cluster) {}, "a replace, c replace, b replace"},
 		{"what was upgraded before stays", func(c *Cluster) { c.Hosts[0].Running.Digest = "new" }, "a done, c replace, b replace"},
-		{"an older version", func(c *Cluster) { c.Hosts[2].Running = &adminapi.Running{} }, "a replace, c by hand, b replace"},
 		{"one that is not there", func(c *Cluster) { c.Hosts[0].Alive = false }, "a absent, c replace, b replace"},
 		{"one that does not answer", func(c *Cluster) { c.Hosts[0].Running = nil }, "a absent, c replace, b replace"},
 		{"another architecture", func(c *Cluster) { c.Hosts[0].Running.Arch = "arm64" }, "a lacking, c replace, b replace"},
@@ -38,7 +37,7 @@ func TestSteps(t *testing.T) {
 		test.change(&c)
 		var got []string
 		for _, s := range Steps(c.Hosts, next) {
-			got = append(got, s.Host.ID+" "+[]string{"done", "replace", "absent", "by hand", "lacking"}[s.Act])
+			got = append(got, s.Host.ID+" "+[]string{"done", "replace", "absent", "lacking"}[s.Act])
 		}
 		if all := strings.Join(got, ", "); all != test.want {
 			t.Errorf("%s: %s, want %s", test.name, all, test.want)
@@ -172,9 +171,8 @@ func TestFormatsFollow(t *testing.T) {
 		want      string // "" if it can take over
 	}{
 		{own, own, ""},
-		{own, First(), ""},
-		{First(), own, ""},
-		{First(), with("identity folder", adminapi.Format{Oldest: 1, Newest: 2, Writes: 2}), "too old: this host has data in format 2 (identity folder)"},
+		{with("identity folder", adminapi.Format{Oldest: 1, Newest: 1, Writes: 1}), own, ""},
+		{own, with("identity folder", adminapi.Format{Oldest: 1, Newest: 4, Writes: 4}), "too old: this host has data in format 4 (identity folder)"},
 		{with("store folder", adminapi.Format{Oldest: 1, Newest: 1, Writes: 1}), own, "too old: this host has data in format 2 (store folder)"},
 		{with("store folder", adminapi.Format{Oldest: 2, Newest: 3, Writes: 3}), own, ""},
 		{with("store folder", adminapi.Format{Oldest: 3, Newest: 3, Writes: 3}), own, "too new: this host has data in format 2"},

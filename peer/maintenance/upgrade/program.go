@@ -15,6 +15,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"shoal/internal/rules/protocol"
 )
 
 // Program is a peer binary on disk.
@@ -23,8 +25,9 @@ type Program struct {
 	Size   int64
 	Digest string // SHA-256, in hexadecimal
 	Arch   string // a GOARCH value
-	// Version and Formats are reported by the binary itself, so they are known only on a host that can run it. See Ask.
+	// Version, Level and Formats are reported by the binary itself, so they are known only on a host that can run it. See Ask.
 	Version string
+	Level   protocol.Level
 	Formats Formats
 }
 
@@ -107,16 +110,19 @@ const versionTimeout = time.Minute
 
 // about is the output of `peer version -o json`.
 type about struct {
-	Version string  `json:"version"` // of the build: a commit
-	Release string  `json:"release"`
-	Formats Formats `json:"formats"`
+	Version string         `json:"version"` // of the build: a commit
+	Release string         `json:"release"`
+	Level   protocol.Level `json:"level"`
+	Formats Formats        `json:"formats"`
 }
 
 // Release is the version that this source belongs to. docs/formats.md says which commits are releases.
 const Release = "0.8"
 
 // About returns the value that `peer version -o json` prints for this binary. Ask parses that output.
-func About(version string) any { return about{Version: version, Release: Release, Formats: Own()} }
+func About(version string) any {
+	return about{Version: version, Release: Release, Level: protocol.Current, Formats: Own()}
+}
 
 // Ask runs the binary to get its version and formats, which also proves that it runs on this host.
 func (p *Program) Ask(ctx context.Context) error {
@@ -126,19 +132,18 @@ func (p *Program) Ask(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	line, err := output(ctx, path, "version")
+	text, err := output(ctx, path, "version", "-o", "json")
 	if err != nil {
 		return fmt.Errorf("%s does not run here: %w", p.Path, err)
 	}
-	words := strings.Fields(line)
-	if len(words) < 2 || words[0] != "shoal" {
-		return fmt.Errorf("%s is not a Shoal binary: its version output is %.60q", p.Path, line)
-	}
-	p.Version, p.Formats = words[1], First()
 	var reported about
-	// The first release does not have this flag.
-	if text, err := output(ctx, path, "version", "-o", "json"); err == nil && json.Unmarshal([]byte(text), &reported) == nil {
-		p.Formats = reported.Formats
+	if json.Unmarshal([]byte(text), &reported) != nil || reported.Version == "" || reported.Formats == nil {
+		return fmt.Errorf("%s is not a Shoal binary: its version output is %.60q", p.Path, text)
+	}
+	p.Version, p.Level, p.Formats = reported.Version, protocol.Of(reported.Level, reported.Version), reported.Formats
+	if p.Level < protocol.Oldest {
+		return fmt.Errorf("%s is %s, and %s runs only beside %s. To return to that version, restore a backup that it took",
+			p.Path, p.Level, protocol.Current, protocol.Oldest)
 	}
 	return nil
 }
@@ -152,22 +157,4 @@ func output(ctx context.Context, program string, args ...string) (string, error)
 		err = fmt.Errorf("%w: %.200s", err, reported)
 	}
 	return strings.TrimSpace(out.String()), err
-}
-
-// NextAsksStandIn reports whether the binary that starts next, the one now at this process's executable path, takes over the
-// sockets of the socket holder. Usually it is the running binary. The result is also true if the binary cannot be inspected.
-func NextAsksStandIn(ctx context.Context) bool {
-	path, err := os.Executable()
-	if err != nil {
-		return true
-	}
-	next, err := os.Stat(path)
-	if err != nil {
-		return true
-	}
-	if own, err := os.Stat("/proc/self/exe"); err != nil || os.SameFile(own, next) {
-		return true
-	}
-	program := Program{Path: path}
-	return program.Ask(ctx) != nil || program.Formats[socketHolderFormat].Newest > 0
 }

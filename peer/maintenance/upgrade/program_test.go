@@ -3,6 +3,7 @@ package upgrade
 import (
 	"bytes"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,17 +13,21 @@ import (
 	"strings"
 	"testing"
 
+	"shoal/internal/rules/protocol"
 	"shoal/peer/wire/adminapi"
 )
+
+// aboutVariable has JSON that overrides what the test binary reports.
+const aboutVariable = "SHOAL_TEST_ABOUT"
 
 // TestMain lets the test binary act as a peer binary that reports its version.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "version" {
-		if len(os.Args) > 2 { // behave like the first release
-			fmt.Fprintln(os.Stderr, "peer: unknown flag")
+		reported := about{Version: "abc1234", Level: protocol.Current, Formats: Own()}
+		_ = json.Unmarshal([]byte(os.Getenv(aboutVariable)), &reported) // usually it is not set
+		if err := json.NewEncoder(os.Stdout).Encode(reported); err != nil {
 			os.Exit(1)
 		}
-		fmt.Println("shoal abc1234 (Kubernetes v1.37.3)")
 		return
 	}
 	os.Exit(m.Run())
@@ -52,15 +57,15 @@ func TestStage(t *testing.T) {
 		now     Formats
 		want    string
 	}{
-		{"good", self, 0, "", First(), ""},
-		{"half", self[:len(self)/2], 0, "", First(), "is truncated"},
-		{"cut off on its way", self[:len(self)/2], int64(len(self)), "", First(), "is incomplete"},
-		{"changed on its way", self, 0, strings.Repeat("0", 64), First(), "is incomplete"},
-		{"another architecture", foreign, 0, "", First(), "is for riscv64, and this host is " + runtime.GOARCH},
-		{"a text", []byte("#!/bin/sh\necho shoal 1\n"), 0, "", First(), "is not a Linux binary"},
-		{"nothing", nil, 0, "", First(), "is not a Linux binary"},
-		{"another program", sleeper, 0, "", First(), "is not a Shoal binary"},
-		{"too large", self, 1 << 60, "", First(), "is too full"},
+		{"good", self, 0, "", Own(), ""},
+		{"half", self[:len(self)/2], 0, "", Own(), "is truncated"},
+		{"cut off on its way", self[:len(self)/2], int64(len(self)), "", Own(), "is incomplete"},
+		{"changed on its way", self, 0, strings.Repeat("0", 64), Own(), "is incomplete"},
+		{"another architecture", foreign, 0, "", Own(), "is for riscv64, and this host is " + runtime.GOARCH},
+		{"a text", []byte("#!/bin/sh\necho shoal 1\n"), 0, "", Own(), "is not a Linux binary"},
+		{"nothing", nil, 0, "", Own(), "is not a Linux binary"},
+		{"another program", sleeper, 0, "", Own(), "is not a Shoal binary"},
+		{"too large", self, 1 << 60, "", Own(), "is too full"},
 		{"too old", self, 0, "", newer, "too old"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -96,5 +101,28 @@ func TestStage(t *testing.T) {
 				t.Errorf("something is left: %v", err)
 			}
 		})
+	}
+}
+
+func TestStageAcceptsOnlyNeighboringReleases(t *testing.T) {
+	self, err := os.ReadFile("/proc/self/exe")
+	if err != nil {
+		t.Fatal(err)
+	}
+	sum, err := digest(bytes.NewReader(self))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for level, want := range map[protocol.Level]string{
+		protocol.Oldest - 1:  "restore a backup that it took",
+		protocol.Oldest:      "",
+		protocol.Current + 1: "",
+		protocol.Current + 2: fmt.Sprintf("Upgrade to %s first", protocol.Current+1),
+	} {
+		t.Setenv(aboutVariable, fmt.Sprintf(`{"level": %d}`, level))
+		_, err := Stage(t.Context(), filepath.Join(t.TempDir(), "peer"), bytes.NewReader(self), int64(len(self)), sum, Own())
+		if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: %v, want %q", level, err, want)
+		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"shoal/internal/atomicfile"
 	"shoal/internal/bytesize"
+	"shoal/internal/rules/protocol"
 	"shoal/peer/wire/adminapi"
 )
 
@@ -57,6 +58,9 @@ func stage(ctx context.Context, path string, content io.Reader, size int64, dige
 		return next, fmt.Errorf("the binary is for %s, and this host is %s", next.Arch, runtime.GOARCH)
 	}
 	if err := next.Ask(ctx); err != nil {
+		return next, err
+	}
+	if err := (protocol.Peers{"this host": protocol.Current}).RefuseBeside(next.Level); err != nil {
 		return next, err
 	}
 	if err := next.Formats.Follows(now); err != nil {

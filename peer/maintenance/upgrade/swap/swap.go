@@ -1,6 +1,5 @@
 // Package swap replaces a running peer's binary, restarts the peer, and rolls back if the new version does not become healthy. It runs in a separate
-// process, of the old or the new version, so it also handles a binary that does not start at all, and peers of the first release, which can only be
-// stopped.
+// process of the old version, so it also handles a binary that does not start at all.
 //
 // Pods are not affected: a restarted peer adopts their containers, addresses and rules.
 package swap
@@ -37,15 +36,6 @@ type Swap struct {
 	priorProblem string // the peer's health problem before the swap, which does not count against the new binary
 }
 
-// Program returns the path of the binary of the peer that listens on socket.
-func Program(ctx context.Context, socket string) (path string, err error) {
-	p, err := find(ctx, socket)
-	if err != nil {
-		return "", err
-	}
-	return p.program, p.close()
-}
-
 // Run replaces the binary, and returns nil once the new binary is healthy. After an error the previous binary runs, unless the
 // error says that the rollback failed too.
 func (s *Swap) Run(ctx context.Context) error {
@@ -68,7 +58,8 @@ func (s *Swap) Run(ctx context.Context) error {
 		return fmt.Errorf("install the new binary: %w; nothing was changed", err)
 	}
 	s.Say("restarting as version " + s.Next.Version)
-	now, err := s.restart(ctx, old)
+	now := old
+	err = s.Client.Restart(ctx) // the peer execs the new binary, and so keeps its PID
 	if err == nil {
 		now, err = s.waitHealthy(ctx, now, before.Started, s.healthy)
 	}
@@ -80,15 +71,6 @@ func (s *Swap) Run(ctx context.Context) error {
 		return fmt.Errorf("%w; the rollback to version %s failed too: %w", err, before.Version, back)
 	}
 	return fmt.Errorf("%w; version %s runs again", err, before.Version)
-}
-
-// restart asks the peer to exec the new binary, which keeps its PID. A peer that is too old for that call is stopped and started instead.
-func (s *Swap) restart(ctx context.Context, old *process) (*process, error) {
-	err := s.Client.Restart(ctx)
-	if errors.Is(err, adminapi.ErrUnknownCall) {
-		return old.restart(ctx)
-	}
-	return old, err
 }
 
 // rollBack restores and restarts the previous binary. It takes no context, because it must finish even if the upgrade was canceled.
@@ -156,13 +138,6 @@ func (s *Swap) checkRestarted(ctx context.Context, before time.Time, healthy fun
 // healthy returns nil if the peer runs the new binary and has no health problem that it did not have before.
 func (s *Swap) healthy(ctx context.Context) error {
 	running, err := s.Client.Program(ctx, "")
-	if errors.Is(err, adminapi.ErrUnknownCall) { // a version without this call
-		status, err := s.Client.Status(ctx)
-		if err == nil && !status.Ready {
-			err = errors.New("its API is not ready")
-		}
-		return err
-	}
 	switch {
 	case err != nil:
 		return err
