@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -46,7 +47,12 @@ func (m Migrator) exclusively(ctx context.Context, namespace string, work func(l
 	for slow := time.After(3 * leaseRetry); ; {
 		select {
 		case locked := <-acquired:
-			return work(locked)
+			err := work(locked)
+			if err != nil && locked.Err() != nil {
+				return fmt.Errorf("the migration's Lease could not be renewed for %s, because the cluster accepted no writes. A peer completes the "+
+					"migration or rolls it back once it can: %w", renewDeadline, err)
+			}
+			return err
 		case <-slow:
 			m.say("Waiting: another migration runs in namespace %s, or the cluster accepts no writes.", namespace)
 		case <-ctx.Done():
