@@ -11,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/rules/annotations"
 	"shoal/peer/api/apitest"
 	"shoal/peer/wire/releaseapi"
 )
@@ -23,7 +22,6 @@ func TestPipelineOf05ChangesNothing(t *testing.T) {
 	ctx := t.Context()
 	for _, name := range []string{"pipeline-a", "pipeline-b"} {
 		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}
-		node.Status.DeclaredFeatures = []string{annotations.NodeFeature}
 		apitest.Must(admin.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{}))(t)
 		t.Cleanup(func() {
 			apitest.Must(0, admin.CoreV1().Nodes().Delete(context.Background(), name, metav1.DeleteOptions{}))(t)

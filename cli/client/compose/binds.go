@@ -237,7 +237,7 @@ func (c *converter) mountCopy(s *service, v types.ServiceVolumeConfig) {
 	isSmall := local.Kind == File && local.Size <= MaxSecretSize
 	mount := corev1.VolumeMount{MountPath: v.Target, SubPath: dataDir, ReadOnly: v.ReadOnly}
 	switch {
-	case !v.ReadOnly && len(c.outdatedNodes()) == 0:
+	case !v.ReadOnly:
 		c.warn(key, "each pod gets its own copy of %s, and what it writes to %s is lost with the pod; "+
 			"add :ro, or keep it with `x-shoal: {sync: [%[2]s]}`", local.Name, v.Target)
 		modes := PreserveModes
@@ -246,8 +246,6 @@ func (c *converter) mountCopy(s *service, v types.ServiceVolumeConfig) {
 		}
 		c.deliver(s, v, annotations.SyncRule{Volume: s.mount("copy-"+local.Name, emptyDir, mount), Path: dataDir}, modes)
 		return
-	case !v.ReadOnly:
-		c.warn(key, "%s is copied to %s and is read-only there", local.Name, v.Target)
 	case isSmall && !asBefore && c.Project.Owners != nil && local.Owner.Mode&0o004 == 0: // the files of a Secret volume belong to root
 		memory := corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}}
 		c.deliver(s, v, annotations.SyncRule{Volume: s.mount("private-"+local.Name, memory, mount), Path: dataDir}, PreserveModes)

@@ -2,7 +2,6 @@ package compose_test
 
 import (
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -34,23 +33,12 @@ func deployed(t *testing.T, e example) compose.Cluster {
 	return cluster
 }
 
-// deployedBy03 relies on the conversion for nodes of version 0.3 being that of version 0.3. TestCompose uses the real client.
-func deployedBy03(t *testing.T, e example) compose.Cluster {
-	t.Helper()
-	e.cluster.Nodes = []compose.Node{{Name: "node-1", Outdated: true}}
-	cluster := deployed(t, e)
-	for _, w := range cluster.Workloads {
-		maps.DeleteFunc(w.Annotations, func(key, _ string) bool { return key != annotations.Seed })
-	}
-	return cluster
-}
-
 func TestConvertBindMounts(t *testing.T) {
 	const db = `services: {db: {image: a, volumes: ["./data/db:/v"]}`
 	const site = `services: {web: {image: a, volumes: ["./html:/html"]}}`
 	const backup = db + `, backup: {image: a, volumes: ["./data:/src:ro"]}}`
 	page := map[string]string{"html/index.html": "1"}
-	withDB, copied := deployed(t, example{compose: db + "}"}), deployedBy03(t, example{compose: site, files: page})
+	withDB, copied := deployed(t, example{compose: db + "}"}), deployedBy03(t, "copy")
 	torn := deployed(t, example{compose: `services: {a: {image: a, volumes: ["./data/a:/v"]}, b: {image: a, volumes: ["./data/b:/v"]}}`})
 	torn.Claims[1].Annotations["volume.kubernetes.io/selected-node"] = "node-2"
 	const ownCopy = `
@@ -95,14 +83,9 @@ container/web: {volumeMounts: [{subPath: data, readOnly: null}]}`,
 		name: "until the file asks for a claim", files: page, cluster: copied, want: `PersistentVolumeClaim/html-*: {}`,
 		compose: strings.Replace(site, "image: a", "image: a, x-shoal: {sync: [/html]}", 1),
 	}, {
-		name: "a claim of 0.3 gets no local files", compose: site, files: page, cluster: deployedBy03(t, example{compose: site}),
+		name: "a claim of 0.3 gets no local files", compose: site, files: page, cluster: deployedBy03(t, "empty-site"),
 		remarks: []string{"not copied without `x-shoal: {sync: [/html]}`", "web (with downtime)"},
 		want:    `podmeta/web: {annotations: {shoal.io/sync: null}}`,
-	}, {
-		name: "a node of 0.3 would ignore the delivery", compose: site, files: page,
-		cluster: compose.Cluster{Nodes: []compose.Node{{Name: "old", Outdated: true}}},
-		remarks: []string{"is read-only there", "these nodes run Shoal 0.3: old"},
-		want:    `{podmeta/web: {annotations: {shoal.io/sync: null}}, container/web: {volumeMounts: [{readOnly: true, subPath: null}]}}`,
 	}, {
 		name:    "a volume with a name is not shared",
 		compose: "services: {a: {image: a, volumes: [\"media:/m\"]}}\nvolumes: {media: {name: shared-media}}",

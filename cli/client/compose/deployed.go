@@ -78,37 +78,21 @@ func (c *converter) deployedAs(name string) *Workload {
 	return nil
 }
 
-func (c *converter) outdatedNodes() (names []string) {
-	for _, node := range c.Cluster.Nodes {
-		if node.Outdated {
-			names = append(names, node.Name)
-		}
-	}
-	return names
-}
-
-func (c *converter) outdatedText() string {
-	return "these nodes run Shoal 0.3: " + strings.Join(c.outdatedNodes(), ", ")
-}
-
 // copiesAsBefore reports whether a mount stays the copy that version 0.3 made of it, with files that every user can read.
 func (c *converter) copiesAsBefore(s *service, v types.ServiceVolumeConfig) bool {
 	old := s.deployed
 	switch {
 	case old == nil:
-		return len(c.outdatedNodes()) > 0
+		return false
 	case !old.isOutdated():
-		return len(c.outdatedNodes()) > 0 || slices.Contains(strings.Split(old.Annotations[copiesAnnotation], "\n"), v.Target)
+		return slices.Contains(strings.Split(old.Annotations[copiesAnnotation], "\n"), v.Target)
 	}
 	_, source := mountAt(&old.Spec, v.Target)
-	return len(c.outdatedNodes()) > 0 || source.Image != nil || source.Secret != nil
+	return source.Image != nil || source.Secret != nil
 }
 
 // noteUpgrade explains restarts that no edit has caused.
 func (c *converter) noteUpgrade() {
-	if len(c.outdatedNodes()) > 0 {
-		c.warn("services", "%s; there, services lack DNS at 127.0.0.11, restart after any exit, and get no writable copies", c.outdatedText())
-	}
 	var names []string
 	for _, s := range c.services {
 		switch {

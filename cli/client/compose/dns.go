@@ -123,7 +123,4 @@ func (c *converter) convertExtraHosts(s *service) {
 	}
 	s.pod.Annotations[annotations.HostGateway] = strings.Join(gateway, ",")
 	c.note(s.key("extra_hosts"), "host-gateway is the pod's node, not this machine; x-shoal.host chooses the node")
-	if old := c.nodesLackingNames(); old != "" {
-		c.refuse(s.key("extra_hosts"), "upgrade the nodes, or write an IP address", "host-gateway needs Shoal 0.6, and %s", old)
-	}
 }

@@ -11,7 +11,7 @@ import (
 
 func TestConvertDockerBehavior(t *testing.T) {
 	const seed = `services: {seed: {image: a, restart: "no"}}`
-	stuck := deployedBy03(t, example{compose: seed})
+	stuck := deployedBy03(t, "seed")
 	stuck.Workloads[0].Completed = false
 	const loopback = `services: {a: {image: a, ports: ["127.0.0.1:3000:80"]%s}, b: {image: a, ports: ["127.0.0.1:4000:80"]%s}}`
 	guests := nodes("amd64", "amd64")
@@ -38,7 +38,7 @@ podmeta/server: {annotations: {shoal.io/on-exit: stop, shoal.io/on-crash: null}}
 podmeta/always: {annotations: {shoal.io/on-exit: null}}
 podmeta/swarm: {annotations: {shoal.io/on-exit: null}}`,
 	}, {
-		name: "a Job of 0.3 stays one", compose: seed, cluster: deployedBy03(t, example{compose: seed}), want: `Job/seed-*: {}`,
+		name: "a Job of 0.3 stays one", compose: seed, cluster: deployedBy03(t, "seed"), want: `Job/seed-*: {}`,
 	}, {
 		name: "unless it never completed", compose: seed, cluster: stuck, want: `Deployment/seed: {}`,
 	}, {

@@ -143,16 +143,6 @@ type Node struct {
 	Name, Architecture string
 	Addresses          []string
 	Guest              bool
-	// Outdated is set if the node lacks annotations.NodeFeature.
-	Outdated bool
-	// Unordered is set if the node lacks delivery.NodeFeature.
-	Unordered bool
-	// DiscardsDisplaced is set if the node lacks delivery.KeepFeature.
-	DiscardsDisplaced bool
-	// IgnoresUlimits is set if the node lacks annotations.ProcessFeature.
-	IgnoresUlimits bool
-	// LacksNames is set if the node lacks annotations.NamesFeature.
-	LacksNames bool
 }
 
 // Cluster is the state that the conversion depends on. A nil slice or map is unknown, for lack of a connection or a permission, and the checks
@@ -177,7 +167,7 @@ type Cluster struct {
 	Ingresses []networkingv1.Ingress
 	// OwnIngresses are those of the project, with all their fields.
 	OwnIngresses []networkingv1.Ingress
-	// Sites is nil with a peer before version 0.7.
+	// Sites is nil if it is unknown.
 	Sites *releaseapi.Sites
 	// Certificates says of the Secrets that the project's Ingresses name whether they exist.
 	Certificates map[string]bool

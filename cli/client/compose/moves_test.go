@@ -88,7 +88,7 @@ func TestConvertRestrictsWriters(t *testing.T) {
 	}
 	for name, prepare := range map[string]func(*compose.Input){
 		"from macOS":       func(in *compose.Input) { in.Project.Owners = nil },
-		"over version 0.3": func(in *compose.Input) { in.Cluster = deployedBy03(t, e) },
+		"over version 0.3": func(in *compose.Input) { in.Cluster = deployedBy03(t, "copied-file") },
 	} {
 		project, _, err := e.load(t)
 		if err != nil {

@@ -72,9 +72,6 @@ func (c *converter) joinNetworks(used []string, isolated bool) {
 			continue
 		}
 		memberships = append(memberships, service)
-		if old := c.nodesLackingNames(); old != "" {
-			c.warn(key, "%s; there, services of other projects are reached only as SERVICE.PROJECT", old)
-		}
 		switch {
 		case len(m.From) > 0:
 		case isolated && !bool(network.External):
@@ -209,18 +206,4 @@ func (c *converter) reportSharedNames(memberships []*corev1.Service) {
 		c.note("networks", "other projects have the same names, so a third project may not reach this one by them: %s",
 			strings.Join(slices.Compact(taken), ", "))
 	}
-}
-
-// nodesLackingNames names the nodes without annotations.NamesFeature, or returns "".
-func (c *converter) nodesLackingNames() string {
-	var names []string
-	for _, node := range c.Cluster.Nodes {
-		if node.LacksNames {
-			names = append(names, node.Name)
-		}
-	}
-	if len(names) == 0 {
-		return ""
-	}
-	return "these nodes run Shoal 0.5 or older: " + strings.Join(names, ", ")
 }

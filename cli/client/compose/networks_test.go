@@ -25,7 +25,6 @@ networks: {backend: ` + network + "}"
 			Annotations: map[string]string{networks.Annotation: `{"network":"backend","offers":{"cache":"a","web":"a","db":"a"}}`},
 		}})
 	}
-	old := compose.Cluster{Nodes: []compose.Node{{Name: "old", LacksNames: true}}}
 	run(t, []example{{
 		name: "external", compose: onBackend("{external: true}"), cluster: rivals,
 		remarks: []string{"several projects have them: cache (blog, wiki); use", "by them: db (blog), db (wiki)"},
@@ -71,20 +70,15 @@ NetworkPolicy/web: {spec: {ingress: [{from: [{}]}]}}`,
 	}, {
 		name: "a quota that suffices", compose: onBackend("{external: true}"), cluster: compose.Cluster{FreeServices: new(int64(3))},
 		want: `Service/network-backend: {}`,
-	}, {
-		name: "old nodes", compose: onBackend("{external: true}"), cluster: old, remarks: []string{"only as SERVICE.PROJECT"},
 	}})
 }
 
 func TestDockerNames(t *testing.T) {
 	// https://github.com/containers/podman-compose/issues/709
 	const gateway = `services: {web: {image: a, extra_hosts: ["Host.Docker.Internal:host-gateway", "a=192.0.2.9"]}}`
-	old := compose.Cluster{Nodes: []compose.Node{{Name: "old", LacksNames: true}}}
 	run(t, []example{{
 		name: "host-gateway", compose: gateway, remarks: []string{"the pod's node, not this machine"},
 		want: `{podmeta/web: {annotations: {shoal.io/host-gateway: host.docker.internal}}, pod/web: {hostAliases: [{ip: 192.0.2.9}]}}`,
-	}, {
-		name: "host-gateway on old nodes", compose: gateway, cluster: old, refusals: []string{"Shoal 0.5 or older: old"},
 	}, {
 		name: "dnsrr", compose: "services: {web: {image: a, deploy: {endpoint_mode: dnsrr}}}",
 		want: `Service/web: {metadata: {annotations: {shoal.io/endpoint-mode: dnsrr}}, spec: {clusterIP: null}}`,

@@ -215,9 +215,6 @@ func (c *converter) addServices(s *service) {
 	internal.Annotations = map[string]string{annotations.AllPorts: "true"}
 	if s.deploy.EndpointMode == annotations.DNSRoundRobin {
 		internal.Annotations[annotations.EndpointMode] = annotations.DNSRoundRobin
-		if old := c.nodesLackingNames(); old != "" {
-			c.warn(s.key("deploy.endpoint_mode"), "%s; there, the name resolves to a virtual IP", old)
-		}
 	}
 	if len(s.aliases) > 0 {
 		internal.Annotations[annotations.Names] = strings.Join(slices.Sorted(slices.Values(s.aliases)), ",")

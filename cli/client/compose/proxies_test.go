@@ -135,7 +135,7 @@ func TestTraefikProxyIsUnderstoodOrRefused(t *testing.T) {
 		name: "--skip accepts the proxy", compose: loopback, options: load.Options{Skip: []string{"proxy"}},
 		remarks: []string{"Traefik is not among the enabled services"}, want: `Ingress/web-r-1: {}`,
 	}, {
-		name: "a refusal leaves the deployed routes", compose: loopback, cluster: deployedBy03(t, example{compose: plain}),
+		name: "a refusal leaves the deployed routes", compose: loopback, cluster: deployed(t, example{compose: plain}),
 		refusals: []string{"stay public until then; `peer delete ingress -n NAMESPACE -l compose.shoal.io/project=shop`"},
 	}, {
 		name:    "the variables of another proxy",

@@ -46,12 +46,11 @@ func (c *converter) findRoots() {
 			c.roots = append(c.roots, &dataRoot{name: name, syncs: claim.Annotations[syncAnnotation] == "true"})
 		}
 	}
-	current := len(c.outdatedNodes()) == 0
 	for _, b := range c.binds {
 		switch {
 		case c.innermostRoot(b.name) != nil:
 		case b.listedIn(b.service.shoal.Data) || c.isEmpty(b.ServiceVolumeConfig) && c.hasWriter(b.name):
-			c.roots = append(c.roots, &dataRoot{name: b.name, syncs: current && !c.isDeclaredData(b.name)})
+			c.roots = append(c.roots, &dataRoot{name: b.name, syncs: !c.isDeclaredData(b.name)})
 		case c.MayCopyData && c.needsMove(b):
 			c.roots = append(c.roots, &dataRoot{name: b.name})
 		}
@@ -61,11 +60,9 @@ func (c *converter) findRoots() {
 		root, asked := c.innermostRoot(b.name), b.listedIn(b.service.shoal.Sync)
 		local := c.Project.Paths[b.Source]
 		switch {
-		case asked && !current:
-			c.refuse(b.service.key(extension+".sync"), "finish the upgrade first", "%s", c.outdatedText())
 		case asked && root != nil && local.Kind != File:
 			root.syncs = true
-		case root != nil, !current, local.Kind != File && local.Kind != Directory, local.Size > MaxUploadSize:
+		case root != nil, local.Kind != File && local.Kind != Directory, local.Size > MaxUploadSize:
 		case slices.ContainsFunc(withFiles, func(other *dataRoot) bool { return other.name == b.name }):
 		case asked || !b.ReadOnly && !c.mustStayCopy(b.service, b.ServiceVolumeConfig):
 			withFiles = append(withFiles, &dataRoot{name: b.name, syncs: true})

@@ -32,9 +32,6 @@ func (c *converter) checkSchedule(s *service) {
 	if s.shoal.Job != nil || s.deploy.Mode == "global" {
 		c.refuse(key, "remove x-shoal.job and deploy.mode", "a scheduled service runs once at each start time")
 	}
-	if nodes := c.nodesBefore06(); len(nodes) > 0 {
-		c.refuse(key, "finish the upgrade", "a schedule needs Shoal 0.6, and these nodes are older: %s", strings.Join(nodes, ", "))
-	}
 	for _, name := range c.Project.ServiceNames() {
 		if _, depends := c.Project.Services[name].DependsOn[s.Name]; depends {
 			c.refuse("services."+name+".depends_on."+s.Name, "remove the dependency", "%s is scheduled, so a release does not start it", s.Name)
@@ -108,15 +105,4 @@ func (c *converter) addCronJob(s *service, meta metav1.ObjectMeta) {
 		Schedule: s.shoal.Schedule, TimeZone: &zone, JobTemplate: run, ConcurrencyPolicy: batchv1.ForbidConcurrent,
 		Suspend: new(false), // an apply without the field would leave the CronJob as `peer stop` has set it
 	}})
-}
-
-// nodesBefore06 returns the nodes whose peers neither release scheduled services nor stop a rolling service whose volumes move.
-func (c *converter) nodesBefore06() (names []string) {
-	for _, node := range c.Cluster.Nodes {
-		if node.DiscardsDisplaced || node.Outdated {
-			names = append(names, node.Name)
-		}
-	}
-	slices.Sort(names)
-	return names
 }

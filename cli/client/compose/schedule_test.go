@@ -12,8 +12,6 @@ import (
 	"shoal/peer/wire/releaseapi"
 )
 
-var before06 = compose.Cluster{Nodes: []compose.Node{{Name: "old", Architecture: "amd64", DiscardsDisplaced: true}}}
-
 func TestConvertSchedules(t *testing.T) {
 	run(t, []example{{
 		name: "a dump that extends its server",
@@ -81,9 +79,6 @@ services:
 		refusals: []string{
 			"it would never run", "runs once at each start time", `"Europe/Berln" is none`, "c is scheduled", "is not a valid schedule",
 		},
-	}, {
-		name: "during an upgrade", cluster: before06, compose: `services: {a: {image: a, x-shoal: {schedule: "@daily"}}}`,
-		refusals: []string{"these nodes are older: old"},
 	}})
 }
 
@@ -146,18 +141,17 @@ func TestConvertStrategiesOnVolumes(t *testing.T) {
 	}))
 }
 
-// A reader that version 0.5 re-created gets another strategy, but neither a new pod nor a new run of the project's Jobs.
+// A reader that was re-created so far gets another strategy, but neither a new pod nor a new run of the project's Jobs.
 func TestRollingRestartsNothing(t *testing.T) {
-	project := example{compose: `{services: {web: {image: a, volumes: ["vol:/v:ro"]}, seed: {image: a, x-shoal: {job: true}}}, volumes: {vol: {}}}`}
-	describe := func(cluster compose.Cluster) (strategy, rest string) {
-		project.cluster = cluster
-		result := project.convert(t)
+	const project = `{services: {web: {image: a, volumes: ["vol:/v:ro"]%s}, seed: {image: a, x-shoal: {job: true}}}, volumes: {vol: {}}}`
+	describe := func(keys string) (strategy, rest string) {
+		result := example{compose: fmt.Sprintf(project, keys)}.convert(t)
 		all := view(t, result)
 		job := slices.IndexFunc(result.Objects, func(o compose.Object) bool { _, is := o.Object.(*batchv1.Job); return is })
 		return fmt.Sprint(all["Deployment/web"]), fmt.Sprint(all["pod/web"], all["podmeta/web"], result.Objects[job].Object.(*batchv1.Job).Name)
 	}
-	oldStrategy, before := describe(before06)
-	newStrategy, after := describe(compose.Cluster{Nodes: []compose.Node{{Name: "old", Architecture: "amd64"}}})
+	oldStrategy, before := describe(", x-shoal: {rolling: false}")
+	newStrategy, after := describe("")
 	if !strings.Contains(oldStrategy, "Recreate") || !strings.Contains(newStrategy, "RollingUpdate") || before != after {
 		t.Errorf("before: %s\n%s\nafter: %s\n%s", oldStrategy, before, newStrategy, after)
 	}

@@ -59,8 +59,6 @@ func (c *converter) convertSysctls(s *service) (sysctls []corev1.Sysctl) {
 			c.refuse(key, "set it on the nodes", "%s would change the node, whose namespace the service uses", name)
 		case link != nil && !slices.Contains([]string{"all", "default", "lo"}, link[1]):
 			c.refuse(key, "write default in the place of "+link[1], "%s is set before the pod has that interface", name)
-		case !safesysctl.Has(dotted) && len(c.outdatedNodes()) > 0:
-			c.refuse(key, "finish the upgrade first", "%s cannot be set, because %s", name, c.outdatedText())
 		case !safesysctl.Has(dotted):
 			s.pod.Annotations[annotations.NetSysctls] = "true"
 		}

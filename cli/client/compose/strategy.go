@@ -38,8 +38,6 @@ func (c *converter) whyRecreate(s *service) string {
 		return s.exclusive
 	case !ptr.Deref(s.shoal.Rolling, true):
 		return extension + ".rolling is false"
-	case s.volume != "" && len(c.nodesBefore06()) > 0:
-		return "it uses " + s.volume + ", and a node is older than Shoal 0.6"
 	case single && s.written != "" && s.shoal.Rolling == nil:
 		return "it writes to " + s.written + "; if two pods may do that at once, set `x-shoal: {rolling: true}`"
 	case single && s.volume != "" && (s.update().Order == stopFirst || s.deploy.Placement.MaxReplicas == 1):

@@ -21,7 +21,6 @@ func (c *converter) convertStopSignal(s *service) {
 		return
 	}
 	s.pod.Annotations[annotations.StopSignal] = signal
-	c.warnOfOlderNodes(key)
 }
 
 // usualHardLimits are those of a peer under systemd that services exceed. The node decides, and records an event if it lowers a limit.
@@ -54,21 +53,5 @@ func (c *converter) convertUlimits(s *service) {
 	}
 	if len(entries) > 0 {
 		s.pod.Annotations[annotations.Ulimits] = strings.Join(entries, ",")
-		c.warnOfOlderNodes(key)
-	}
-}
-
-// warnOfOlderNodes names the nodes that ignore a key.
-func (c *converter) warnOfOlderNodes(key string) {
-	var names []string
-	for _, node := range c.Cluster.Nodes {
-		if node.IgnoresUlimits {
-			names = append(names, node.Name)
-		}
-	}
-	if len(names) > 0 {
-		c.warn(key, "ignored on nodes older than Shoal 0.5: %s; upgrade them, and then restart the service", strings.Join(names, ", "))
-	} else if c.Cluster.Nodes == nil {
-		c.note(key, "ignored on nodes older than Shoal 0.5; the nodes' versions are not known")
 	}
 }

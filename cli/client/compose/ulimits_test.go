@@ -1,23 +1,15 @@
 package compose_test
 
-import (
-	"testing"
-
-	"shoal/cli/client/compose"
-)
+import "testing"
 
 func TestConvertStopSignalAndUlimits(t *testing.T) {
 	const search = `services: {a: {image: a, stop_signal: quit, ulimits: {nproc: 65535, core: 0, memlock: {soft: -1, hard: -1}}}}`
 	const converted = `podmeta/a: {annotations: {shoal.io/stop-signal: SIGQUIT, shoal.io/ulimits: "core=0:0,memlock=-1:-1,nproc=65535:65535"}}`
-	mixed := compose.Cluster{Nodes: []compose.Node{{Name: "new"}, {Name: "old", IgnoresUlimits: true}}}
-	if findings := (example{compose: search, cluster: nodes("amd64")}).convert(t).Findings; len(findings) > 0 {
+	if findings := (example{compose: search}).convert(t).Findings; len(findings) > 0 {
 		t.Errorf("findings: %v", findings)
 	}
 	run(t, []example{{
-		name: "a node of 0.4", compose: search, cluster: mixed, want: converted,
-		remarks: []string{"stop_signal: ignored on nodes older than Shoal 0.5: old;", "ulimits: ignored on nodes older than Shoal 0.5: old;"},
-	}, {
-		name: "unknown nodes", compose: search, want: converted, remarks: []string{"the nodes' versions are not known"},
+		name: "both keys", compose: search, want: converted,
 	}, {
 		name: "interpolated", compose: `services: {a: {image: a, ulimits: {nofile: {soft: "${SOFT:-10}", hard: "${HARD:-20}"}}}}`,
 		want: `podmeta/a: {annotations: {shoal.io/ulimits: "nofile=10:20"}}`,

@@ -140,7 +140,7 @@ func (c *converter) autoSite(s *service, key string) site {
 	case sites == nil && c.Cluster.Claims == nil:
 		c.warn(key, "the cluster was not asked, so %s stands in for the domain of auto", offlineDomain)
 	case sites == nil:
-		c.refuse(key, "finish the upgrade to Shoal 0.7, or write a hostname", "the cluster does not say which hostnames auto may use")
+		c.refuse(key, "deploy with the role edit, or write a hostname", "you may not ask the cluster which hostnames auto may use")
 	case sites.Domain != "":
 		at.host = label + "." + sites.Domain
 		at.tls = sites.ACME || sites.DefaultCovers(at.host)

@@ -21,7 +21,7 @@ func gatewayAt(node, address string) releaseapi.Gateway {
 	return releaseapi.Gateway{Node: node, Addresses: []netip.Addr{netip.MustParseAddr(address)}}
 }
 
-// withSites returns a cluster of version 0.7, by default with one node.
+// withSites returns a cluster that tells how it serves URLs, by default with one node.
 func withSites(sites releaseapi.Sites) compose.Cluster {
 	if sites.Gateways == nil {
 		sites.Gateways = []releaseapi.Gateway{gatewayAt("a", "192.0.2.1")}
@@ -133,7 +133,7 @@ func TestAutoURL(t *testing.T) {
 		return fmt.Sprintf("Ingress/web: {spec: {rules: [{host: web-shop-*.%s}], tls: %s}}", host, tls)
 	}
 	below := withSites(releaseapi.Sites{Domain: "apps.example"})
-	old := compose.Cluster{Claims: []corev1.PersistentVolumeClaim{}}
+	forbidden := compose.Cluster{Claims: []corev1.PersistentVolumeClaim{}}
 	examples := []example{
 		// Let's Encrypt's limit for sslip.io is often used up: https://github.com/cunnie/sslip.io/issues/110
 		{name: "a public address", cluster: on(private, public), want: at("192-0-2-2.sslip.io", "null"), remarks: []string{"DNS service sslip.io"}},
@@ -151,8 +151,8 @@ func TestAutoURL(t *testing.T) {
 			cluster: withSites(releaseapi.Sites{Domain: "apps.example", DefaultNames: []string{"*.apps.example"}}),
 		},
 		{name: "offline", want: at("auto.invalid", "null"), remarks: []string{"the cluster was not asked"}},
-		{name: "an older peer", cluster: old, refusals: []string{"finish the upgrade"}},
-		{name: "an older peer keeps the name", cluster: after(old), want: at("192-0-2-2.sslip.io", "null")},
+		{name: "no permission", cluster: forbidden, refusals: []string{"deploy with the role edit"}},
+		{name: "no permission keeps the name", cluster: after(forbidden), want: at("192-0-2-2.sslip.io", "null")},
 		{name: "no node", cluster: on([]releaseapi.Gateway{}...), refusals: []string{"auto needs the address of a node"}},
 	}
 	for i := range examples {

@@ -97,7 +97,7 @@ PersistentVolumeClaim/certs-*: null
 container/web: {volumeMounts: [{name: data-*, subPath: data}, {name: certs-*}]}
 container/db: {volumeMounts: [{name: data-*, subPath: data/db}]}`,
 	}, {
-		name: "a path that was a claim stays one", compose: dataBind, cluster: deployedBy03(t, example{compose: dataBind}),
+		name: "a path that was a claim stays one", compose: dataBind, cluster: deployedBy03(t, "empty-data"),
 		files:   map[string]string{"data/rows": "local"},
 		remarks: []string{"the files on this machine are not copied"},
 		want:    `{PersistentVolumeClaim/data-*: {}, pod/db: {volumes: [{persistentVolumeClaim: {}}]}}`,

@@ -66,8 +66,8 @@ func (c *converter) isJob(s *service) bool {
 	case awaited || mode == "replicated-job":
 		return true
 	case policy != types.RestartPolicyNo && policy != types.RestartPolicyOnFailure || needed || s.isServer() || s.NetworkMode == "host":
-	case s.wasJob() || len(c.outdatedNodes()) > 0:
-		c.warn(s.key("restart"), "the service is taken as one-shot, as by Shoal 0.3; set `x-shoal.job` to true, or to false if it keeps running")
+	case s.wasJob():
+		c.warn(s.key("restart"), "the service is taken as one-shot, as it is deployed; set `x-shoal.job` to true, or to false if it keeps running")
 		return true
 	}
 	return false

@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -40,15 +39,9 @@ func checkoutOf(origin *releaseapi.Origin) string {
 type deliveries struct {
 	*deployment
 	planner *delivery.Planner
-	// trial plans as a release would, also for a one-off pod. It tells which of the missing files may be data.
-	trial *delivery.Planner
-	std   stdio.Streams
+	std     stdio.Streams
 	// oneOff is set for `peer compose run`, which deletes and reverts nothing.
 	oneOff bool
-	// unordered are the nodes that would delete every file that left the source.
-	unordered []string
-	// discarding are the nodes that keep no displaced files.
-	discarding []string
 }
 
 // planDeliveries gives the claims and the workloads of a release the order of its deliveries, and adds their deletions to the findings.
@@ -58,15 +51,6 @@ func (d *deployment) planDeliveries(ctx context.Context, std stdio.Streams, clus
 		deployed = append(deployed, &cluster.Workloads[i].PodTemplateSpec)
 	}
 	all := &deliveries{deployment: d, planner: delivery.NewPlanner(cluster.Claims, deployed, time.Now()), std: std}
-	all.trial = delivery.NewPlanner(cluster.Claims, deployed, time.Now())
-	for _, node := range cluster.Nodes {
-		if node.DiscardsDisplaced {
-			all.discarding = append(all.discarding, node.Name)
-		}
-		if node.Unordered {
-			all.unordered = append(all.unordered, node.Name)
-		}
-	}
 	all.oneOff = d.scope != nil && d.scope.OneOff != ""
 	applied, err := d.appliedManifests()
 	if err != nil {
@@ -169,18 +153,9 @@ func (all *deliveries) offer(ctx context.Context, service string, use delivery.U
 	if differs && all.oneOff && all.planner.Last(use).Checkout != offer.Checkout {
 		fmt.Fprintf(all.std.Err, "warning: the command sees the deployed files in the claim %s, not this directory's: "+
 			"they came from another checkout, which `run` never overwrites; `peer up` delivers yours\n", use.Claim)
-		return all.checkNodes()
-	}
-	ofRelease := all.trial.Offer(use, delivery.Offer{Files: offer.Files, Checkout: offer.Checkout})
-	if len(ofRelease.Kept)+len(ofRelease.DeletedUnlessWritten) > 0 {
-		if err := all.checkNodes(); err != nil {
-			return err
-		}
+		return nil
 	}
 	deletions, kept := all.planner.Offer(use, offer).Lines(upload.name)
-	if differs && len(all.discarding) > 0 {
-		all.warn(key, "until they are upgraded, these nodes do not keep the files that they overwrite or delete: "+strings.Join(all.discarding, ", "))
-	}
 	for _, line := range deletions {
 		all.warn(key, line)
 	}
@@ -188,15 +163,6 @@ func (all *deliveries) offer(ctx context.Context, service string, use delivery.U
 		all.findings = append(all.findings, compose.Finding{Key: key, Message: kept})
 	}
 	return nil
-}
-
-// checkNodes refuses a delivery that may have to spare files, while a node would not.
-func (all *deliveries) checkNodes() error {
-	if len(all.unordered) == 0 {
-		return nil
-	}
-	return fmt.Errorf("a volume has files that this directory lacks, and these nodes of version 0.4 would delete them: %s; "+
-		"finish the upgrade, or use the directory that has the files; nothing was changed", strings.Join(all.unordered, ", "))
 }
 
 // recall reads what version 0.4 has delivered from its image. Without the image, no file is deleted, and the node names those that stay.
@@ -219,5 +185,4 @@ func (all *deliveries) recall(ctx context.Context, use delivery.Use, upload pack
 		}
 	}
 	all.planner.Recall(use, files, checkout)
-	all.trial.Recall(use, files, checkout)
 }

@@ -16,8 +16,6 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/cli/client/compose"
-	"shoal/internal/rules/annotations"
-	"shoal/internal/rules/delivery"
 	"shoal/internal/rules/guest"
 	"shoal/internal/rules/visitors"
 	"shoal/peer/wire/adminapi"
@@ -163,14 +161,7 @@ func publishes(project *compose.Project) bool {
 
 func nodesOf(all []corev1.Node) (nodes []compose.Node) {
 	for _, node := range all {
-		entry := compose.Node{
-			Name: node.Name, Architecture: node.Labels[corev1.LabelArchStable], Guest: guest.Is(&node),
-			Outdated:          !slices.Contains(node.Status.DeclaredFeatures, annotations.NodeFeature),
-			Unordered:         !slices.Contains(node.Status.DeclaredFeatures, delivery.NodeFeature),
-			DiscardsDisplaced: !slices.Contains(node.Status.DeclaredFeatures, delivery.KeepFeature),
-			IgnoresUlimits:    !slices.Contains(node.Status.DeclaredFeatures, annotations.ProcessFeature),
-			LacksNames:        !slices.Contains(node.Status.DeclaredFeatures, annotations.NamesFeature),
-		}
+		entry := compose.Node{Name: node.Name, Architecture: node.Labels[corev1.LabelArchStable], Guest: guest.Is(&node)}
 		for _, address := range node.Status.Addresses {
 			entry.Addresses = append(entry.Addresses, address.Address)
 		}
