@@ -1,8 +1,12 @@
 package releases
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
+	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -10,12 +14,15 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
 	"shoal/internal/rules/delivery"
 	"shoal/peer/api/apitest"
 	"shoal/peer/wire/releaseapi"
 )
 
-// site returns a release that delivers the files of an image to a claim. Without files, it is that of a client of version 0.4.
+// site returns a release that delivers the files of an image to a claim. Without files, it records no delivery, as plain manifests and the
+// revisions of 0.4.
 func (a *app) site(image, upload string, files delivery.Inventory) releaseapi.Request {
 	request := a.request(`{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: site, annotations: {compose.shoal.io/source: path ./site}},
   spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`, fmt.Sprintf(`
@@ -87,6 +94,39 @@ func TestRevertedFilesAreANewDelivery(t *testing.T) {
 	plan, result := a.send(a.site("good", "four", nil))
 	a.wantPlan(plan, "no file of ./site is deleted")
 	a.finish(result.Release, releaseapi.Good)
-	wantStep("a release by version 0.4", "four")
+	wantStep("a release without a ledger", "four")
 	a.wantPlan(apitest.Must(a.PlanUndo(t.Context(), undo))(t), "the files of ./site that only the present revision has stay in the volume")
+}
+
+// `peer up -o yaml` asks no cluster, so its manifests have no order. A node would ignore their files after an ordered delivery.
+func TestPrintedManifestsAreANewDelivery(t *testing.T) {
+	a := newApp(t)
+	dir := filepath.Join(t.TempDir(), "app")
+	project := a.composeProject(dir, `services: {web: {image: good, pull_policy: never, volumes: ["./app.conf:/app.conf"]}}`)
+	write := func(name, text string) {
+		apitest.Must(0, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))(t)
+	}
+	order := func() (order int64) {
+		web := apitest.Must(admin.AppsV1().Deployments(a.namespace).Get(t.Context(), "web", metav1.GetOptions{}))(t)
+		for _, step := range apitest.Must(delivery.ReadSteps(web.Spec.Template.Annotations))(t) {
+			order = step.Order
+		}
+		return order
+	}
+	write("app.conf", "one")
+	a.run(deploying(project), true)
+	first := order()
+
+	write("app.conf", "two")
+	var printed bytes.Buffer
+	printing := deploying(project)
+	printing.Output = "yaml"
+	apitest.Must(0, printing.Run(t.Context(), &connect.Source{}, stdio.Streams{Out: &printed, Err: io.Discard}))(t)
+	write("printed.yaml", printed.String())
+	project.File = []string{filepath.Join(dir, "printed.yaml")}
+	project.ProjectName = "app"
+	a.run(deploying(project), true, "Revision 2 of release")
+	if second := order(); first == 0 || second <= first {
+		t.Errorf("the order was %d, and is %d", first, second)
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -124,6 +125,7 @@ func TestEveryRoleGetsTheSameManifests(t *testing.T) {
 	ctx := t.Context()
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "only"}}
 	node.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "192.0.2.1"}}
+	node.Status.DeclaredFeatures = []string{"ShoalDockerBehavior"}
 	apitest.Must(admin.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{}))(t)
 	t.Cleanup(func() {
 		apitest.Must(0, admin.CoreV1().Nodes().Delete(context.Background(), node.Name, metav1.DeleteOptions{}))(t)
@@ -154,6 +156,10 @@ func TestEveryRoleGetsTheSameManifests(t *testing.T) {
 	out += fmt.Sprintf("%+v", facts)
 	if strings.Contains(out, "private") || strings.Contains(fmt.Sprintf("%+v", facts), "taken.roles.test") {
 		t.Errorf("the user learns of the other namespace:\n%s", out)
+	}
+	// For 0.7: its client reads the features.
+	if len(facts.Nodes) != 1 || !slices.Equal(facts.Nodes[0].Status.DeclaredFeatures, node.Status.DeclaredFeatures) {
+		t.Errorf("the user sees the nodes %+v", facts.Nodes)
 	}
 }
 

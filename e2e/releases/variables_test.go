@@ -108,7 +108,7 @@ func TestVariableDeployment(t *testing.T) {
 	a.run(&up.EnvUnsetCommand{EnvFlags: env, Names: []string{"IMAGE"}}, true)
 	a.run(deploying(project), true)
 	apitest.Must(0, admin.CoreV1().Secrets(a.namespace).Delete(t.Context(), variables.RecordSecret(a.namespace), metav1.DeleteOptions{}))(t)
-	a.run(envSet(env, true, "PASSWORD=four"), false, "a client before 0.7", "`peer up --no-build`")
+	a.run(envSet(env, true, "PASSWORD=four"), false, "an earlier version deployed them", "`peer up --no-build`")
 	a.run(deploying(project), true, "No changes")
 	a.run(envSet(env, false, "URL=db://shop:three@db"), true)
 	a.run(envSet(env, true, "PASSWORD=four"), false, "the stored URL contains the old value of PASSWORD")

@@ -42,7 +42,7 @@ func TemplateOf(v *placement.View, pod *corev1.Pod) *corev1.PodTemplateSpec {
 
 // withDefaultToleration returns a pod's tolerations, with the time of those that admission added set to d.
 //
-// The leader decides the default at eviction time, so that it also applies to existing pods: 0.3 gave every pod three seconds, and the setting
+// The leader decides the default at eviction time, so that it also applies to existing pods, whatever time admission gave them. The setting
 // evict-after may change.
 func withDefaultToleration(v *placement.View, pod *corev1.Pod, d time.Duration) []corev1.Toleration {
 	tolerations := slices.Clone(pod.Spec.Tolerations)

@@ -28,7 +28,7 @@ func TestSyncFollowsTheOrder(t *testing.T) {
 	}{
 		"an older pod reverts nothing": {pods: []pod{{files: "a=1", step: at(1)}, {files: "a=2 b=2", step: at(2)}, {files: "a=1", step: at(1)}},
 			want: "a=2 b=2"},
-		"nor does one of version 0.4": {pods: []pod{{files: "a=1"}, {files: "a=2 b=2", step: at(2)}, {files: "a=1"}}, want: "a=2 b=2"},
+		"nor does one without an order": {pods: []pod{{files: "a=1"}, {files: "a=2 b=2", step: at(2)}, {files: "a=1"}}, want: "a=2 b=2"},
 		"only named files are deleted": {pods: []pod{{files: "a=1 d/b=1 photo=1", step: at(1)}, {files: "z=1", step: at(2, "a", "d/")}},
 			want: "photo=1 z=1"},
 		"a later release deletes what a run has spared": {

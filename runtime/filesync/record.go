@@ -29,7 +29,7 @@ type record struct {
 	marks marks
 	// orders has the order of the last delivery, by the path of its rule.
 	orders map[string]int64
-	// created has the order of the delivery that created a file, unless version 0.5 made that delivery.
+	// created has the order of the delivery that created a file, or 0 if that is not recorded.
 	created map[string]int64
 	// recovered says that baseFile lacks the entries that came from pendingFile.
 	recovered bool
@@ -40,7 +40,7 @@ func (r record) clone() record {
 	return record{base: maps.Clone(r.base), marks: maps.Clone(r.marks), orders: maps.Clone(r.orders), created: maps.Clone(r.created)}
 }
 
-// storedEntry is a value in baseFile. The order is in the same file as the base, so a crash cannot separate them. Version 0.4 ignores it.
+// storedEntry is a value in baseFile. The order is in the same file as the base, so a crash cannot separate them.
 type storedEntry struct {
 	entry
 	Order   int64 `json:"order,omitempty"`

@@ -227,9 +227,9 @@ func (c *converter) checkFiles(s *service, local Path) {
 // mountCopy gives each pod a copy of local files.
 func (c *converter) mountCopy(s *service, v types.ServiceVolumeConfig) {
 	key, local := s.key("volumes"), c.Project.Paths[v.Source]
-	asBefore := c.copiesAsBefore(s, v)
+	asBefore := s.copiesAsBefore(v)
 	if asBefore {
-		s.copies = append(s.copies, v.Target)
+		s.recordCopy(v)
 	}
 	if root := c.innermostRoot(local.Name); root != nil {
 		c.warn(key, "%s is a copy from this machine, not the file in the claim %s", v.Target, root.claim())
@@ -272,7 +272,7 @@ func (c *converter) mountNestedRoots(s *service) {
 			inner := types.ServiceVolumeConfig{Source: c.sourceOf(root.name), Target: path.Join(v.Target, below), ReadOnly: v.ReadOnly}
 			switch {
 			case s.covers(v.Target, inner.Target):
-			case outer == nil && (!isLocal || s.global || !c.isEmpty(v) && c.mustStayCopy(s, v)):
+			case outer == nil && (!isLocal || s.global || !c.isEmpty(v) && s.mustStayCopy(v)):
 				c.warn(s.key("volumes"), "%s does not show the files of %s, which are in the claim %s; to see them, mount %[2]s at %[1]s",
 					inner.Target, root.name, root.claim())
 			default:

@@ -82,8 +82,8 @@ type service struct {
 	// uploads are mounts whose image volume is added when all other mounts are known.
 	uploads []types.ServiceVolumeConfig
 	rules   []annotations.SyncRule
-	// files are the targets of rules that deliver a single file, and copies those of copiesAnnotation.
-	files, copies []string
+	// files are the targets of rules that deliver a single file.
+	files []string
 }
 
 // serviceExtension is x-shoal of a service.

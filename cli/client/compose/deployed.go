@@ -19,12 +19,10 @@ import (
 
 // Annotations by which one conversion informs the next.
 const (
-	// conversionAnnotation is on every pod template since version 0.4.
+	// conversionAnnotation is on every pod template.
 	conversionAnnotation = "compose.shoal.io/conversion"
 	conversion           = "2"
-	// copiesAnnotation lists, one a line, the targets of a pod template that version 0.3 deployed as copies.
-	copiesAnnotation = "compose.shoal.io/copies"
-	// releaseAnnotation is on a Job since version 0.7, with the hash of the release for which the Job runs.
+	// releaseAnnotation is on a Job, with the hash of the release for which the Job runs.
 	releaseAnnotation = variables.JobAnnotation
 	// syncAnnotation is "true" on a claim that gets local files.
 	syncAnnotation = "compose.shoal.io/sync"
@@ -66,8 +64,6 @@ func WorkloadOf(object runtime.Object) (Workload, bool) {
 	return w, true
 }
 
-func (w *Workload) isOutdated() bool { return w.Annotations[conversionAnnotation] == "" }
-
 // deployedAs returns the last of a service's workloads, or nil.
 func (c *converter) deployedAs(name string) *Workload {
 	for i, w := range slices.Backward(c.Cluster.Workloads) {
@@ -76,38 +72,6 @@ func (c *converter) deployedAs(name string) *Workload {
 		}
 	}
 	return nil
-}
-
-// copiesAsBefore reports whether a mount stays the copy that version 0.3 made of it, with files that every user can read.
-func (c *converter) copiesAsBefore(s *service, v types.ServiceVolumeConfig) bool {
-	old := s.deployed
-	switch {
-	case old == nil:
-		return false
-	case !old.isOutdated():
-		return slices.Contains(strings.Split(old.Annotations[copiesAnnotation], "\n"), v.Target)
-	}
-	_, source := mountAt(&old.Spec, v.Target)
-	return source.Image != nil || source.Secret != nil
-}
-
-// noteUpgrade explains restarts that no edit has caused.
-func (c *converter) noteUpgrade() {
-	var names []string
-	for _, s := range c.services {
-		switch {
-		case s.deployed == nil || !s.deployed.isOutdated():
-		case s.job:
-			names = append(names, s.Name+" (runs again)")
-		case c.whyRecreate(s) != "":
-			names = append(names, s.Name+" (with downtime)")
-		default:
-			names = append(names, s.Name)
-		}
-	}
-	if len(names) > 0 {
-		c.warn("services", "Shoal 0.3 deployed these services, and the new conversion restarts them once: %s", strings.Join(names, ", "))
-	}
 }
 
 // storage is data that outlives a pod. The zero value is a mount without such data.

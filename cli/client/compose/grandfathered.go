@@ -9,8 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// A conversion that does not know the cluster skips some checks, and adds no pins. That is the case for the role edit with a client or a peer
-// of version 0.5. What such a conversion has deployed is neither refused nor restarted by one that knows the cluster: it gets a warning.
+// A deployed service may lack a pin that it would get today, or fail a check: the cluster has changed since, or the conversion did not know
+// the nodes. Such a service is neither refused nor restarted. It gets a warning.
 
 // refuseNew refuses a key, or warns if the cluster already runs what the key asks for.
 func (c *converter) refuseNew(isDeployed bool, key, remedy, format string, args ...any) {

@@ -64,10 +64,6 @@ func (c *converter) convertMounts(s *service) {
 	if len(s.seeded) > 0 {
 		s.pod.Annotations[annotations.Seed] = strings.Join(slices.Compact(s.seeded), ",")
 	}
-	slices.Sort(s.copies)
-	if len(s.copies) > 0 {
-		s.pod.Annotations[copiesAnnotation] = strings.Join(s.copies, "\n")
-	}
 	sortRules(s.rules)
 	if len(s.rules) > 0 {
 		s.pod.Annotations[annotations.Sync] = annotations.FormatSyncRules(s.rules)

@@ -119,7 +119,7 @@ func (c *converter) membershipName(network string) string {
 	return plain
 }
 
-// fitServiceQuota leaves out the new Services of networks that a quota would refuse. The project itself works without them, as with version 0.5.
+// fitServiceQuota leaves out the new Services of networks that a quota would refuse. The project itself works without them.
 func (c *converter) fitServiceQuota() {
 	if c.Cluster.FreeServices == nil {
 		return

@@ -88,7 +88,7 @@ func (c *converter) isOnNodeAddress(hostIP string) bool {
 		(c.Cluster.Nodes == nil || slices.ContainsFunc(c.Cluster.Nodes, func(n Node) bool { return slices.Contains(n.Addresses, hostIP) }))
 }
 
-// reportHostPort refuses only a new port that displaces something. Earlier versions accepted every host port.
+// reportHostPort refuses only a new port that displaces something. A deployed port gets a warning.
 func (c *converter) reportHostPort(s *service, port corev1.ContainerPort, conflict portConflict) {
 	key := s.key("ports")
 	switch {

@@ -204,7 +204,7 @@ func (c *converter) refuseOpaque(p proxy, parts []string) {
 	}
 }
 
-// refuseRoutes is refuse for what could widen access. An earlier version may have deployed it, and a refusal changes nothing in the cluster.
+// refuseRoutes is refuse for what could widen access. The cluster may already serve such routes, and a refusal changes nothing in the cluster.
 func (c *converter) refuseRoutes(key, remedy, format string, args ...any) {
 	if len(c.Cluster.Workloads) > 0 {
 		remedy += fmt.Sprintf(". Deployed Ingresses stay public until then; `peer delete ingress -n NAMESPACE -l %s=%s` removes them",

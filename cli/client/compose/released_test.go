@@ -16,7 +16,7 @@ import (
 )
 
 // releasedDir has projects in the format of the corpus, with what the converters of 0.3 and 0.4 made of them. They are not in the corpus,
-// because today's conversion restarts their services once. The files are frozen: hack/test/record-corpus.sh does not record them again.
+// because today's conversion may restart their services. The files are frozen: hack/test/record-corpus.sh does not record them again.
 const releasedDir = "testdata/released"
 
 // deployedBy returns the objects that a release has made of a project in releasedDir.

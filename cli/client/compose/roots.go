@@ -13,7 +13,7 @@ import (
 // dataRoot is a path whose files are stored in a claim. A bind mount at or below it mounts that claim; one above it shows the claim in its place.
 type dataRoot struct {
 	name string
-	// syncs is set if local files are delivered to the claim. It is not for claims of version 0.3, which promised not to, and for x-shoal.data.
+	// syncs is set if local files are delivered to the claim. It is not for x-shoal.data, nor for a claim without syncAnnotation.
 	syncs bool
 }
 
@@ -64,7 +64,7 @@ func (c *converter) findRoots() {
 			root.syncs = true
 		case root != nil, local.Kind != File && local.Kind != Directory, local.Size > MaxUploadSize:
 		case slices.ContainsFunc(withFiles, func(other *dataRoot) bool { return other.name == b.name }):
-		case asked || !b.ReadOnly && !c.mustStayCopy(b.service, b.ServiceVolumeConfig):
+		case asked || !b.ReadOnly && !b.service.mustStayCopy(b.ServiceVolumeConfig):
 			withFiles = append(withFiles, &dataRoot{name: b.name, syncs: true})
 		}
 	}
@@ -88,8 +88,8 @@ func (c *converter) delivers(root *dataRoot, name string) bool {
 }
 
 // mustStayCopy reports whether a claim would take rolling updates and the choice of a node from a service that relies on them.
-func (c *converter) mustStayCopy(s *service, v types.ServiceVolumeConfig) bool {
-	return s.global || s.GetScale() > 1 || c.copiesAsBefore(s, v)
+func (s *service) mustStayCopy(v types.ServiceVolumeConfig) bool {
+	return s.global || s.GetScale() > 1 || s.copiesAsBefore(v)
 }
 
 // locate returns the absolute, slash-separated path for a name on this machine.
@@ -108,7 +108,7 @@ func cutDir(name, dir string) (string, bool) {
 	return strings.TrimPrefix(strings.TrimPrefix(name, dir), "/"), within(name, dir)
 }
 
-// below returns a path relative to a root that stores it. Version 0.3 compared names, and its claims must not start to cover "./a" for "..".
+// below returns a path relative to a root that stores it. A root that gets no local files goes by names alone, so ".." does not cover "./a".
 func (c *converter) below(root *dataRoot, name string) (string, bool) {
 	if below, is := cutDir(name, root.name); is || !root.syncs || path.IsAbs(name) {
 		return below, is && !strings.HasPrefix(below+"/", "../")

@@ -47,7 +47,7 @@ func (c *converter) warnOfInheritedClaim(s *service, root *dataRoot, v types.Ser
 		return
 	}
 	asksForClaim := slices.ContainsFunc(c.binds, func(b bind) bool {
-		return b.name == root.name && (b.listedIn(b.service.shoal.Sync) || !b.ReadOnly && !c.mustStayCopy(b.service, b.ServiceVolumeConfig))
+		return b.name == root.name && (b.listedIn(b.service.shoal.Sync) || !b.ReadOnly && !b.service.mustStayCopy(b.ServiceVolumeConfig))
 	})
 	if !asksForClaim {
 		c.warn(s.key("volumes"), "the replicas share %s only because its claim exists; in a new namespace, each pod gets its own copy, and "+

@@ -70,8 +70,8 @@ func (c *converter) strategy(s *service) appsv1.DeploymentStrategy {
 		}
 		return appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
 	}
-	// The old pod serves until the new one is ready. The Service changes only now, after the hash in the names of the Jobs: an unchanged project
-	// of version 0.5 must not run them again.
+	// The old pod serves until the new one is ready. The Service changes only now, after the hash in the names of the Jobs: another strategy
+	// must not run them again.
 	if service, found := c.added["Service/"+s.name].Object.(*corev1.Service); found && s.GetScale() == 1 {
 		service.Spec.PublishNotReadyAddresses = false
 	}

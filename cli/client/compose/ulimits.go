@@ -8,7 +8,7 @@ import (
 	"shoal/internal/rules/annotations"
 )
 
-// An invalid stop_signal or ulimit is only a warning, because projects that have one were deployed by versions that ignored both keys.
+// An invalid stop_signal or ulimit is only a warning, because a deployed project may have one, and an unchanged project is not refused.
 
 func (c *converter) convertStopSignal(s *service) {
 	key := s.key("stop_signal")

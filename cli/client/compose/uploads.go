@@ -98,10 +98,10 @@ func (c *converter) mountUploads(s *service) {
 	for _, v := range s.uploads {
 		local := c.Project.Paths[v.Source]
 		upload := Upload{Source: v.Source}
-		if !c.mustStayCopy(s, v) {
+		if !s.mustStayCopy(v) {
 			upload.Omit = c.storedElsewhere(local.Name)
 		}
-		if c.Project.Owners != nil && !c.copiesAsBefore(s, v) {
+		if c.Project.Owners != nil && !s.copiesAsBefore(v) {
 			upload.Modes = PreserveModes
 		}
 		for _, target := range sortedKeys(targets) {

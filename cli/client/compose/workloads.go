@@ -73,10 +73,10 @@ func (c *converter) isJob(s *service) bool {
 	return false
 }
 
-// wasJob reports whether a service is deployed as a Job that works. Version 0.3 also took workers for Jobs, which never completed.
+// wasJob reports whether a service is deployed as a Job that works.
 func (s *service) wasJob() bool {
 	old := s.deployed
-	return old != nil && !old.Scheduled && old.Spec.RestartPolicy == corev1.RestartPolicyNever && (old.Completed || !old.isOutdated())
+	return old != nil && !old.Scheduled && old.Spec.RestartPolicy == corev1.RestartPolicyNever && !old.isMistakenJob()
 }
 
 // isServer reports whether the file says that others use the service, so that it is down when it has exited.

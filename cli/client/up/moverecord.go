@@ -32,7 +32,7 @@ type copyRecord struct {
 	Files string `json:"files"`
 }
 
-// readCopyRecord returns the zero value for a copy by version 0.5.
+// readCopyRecord returns the zero value for a claim without a record.
 func readCopyRecord(annotations map[string]string) (r copyRecord) {
 	_ = json.Unmarshal([]byte(annotations[compose.CopyAnnotation]), &r)
 	return r
@@ -135,7 +135,7 @@ func (m *moveIn) compare(ctx context.Context, out io.Writer, t transfer, deploye
 	case t.Delivered:
 		t.engine = nil // this process can read it
 	}
-	switch last, err := t.lastChange(ctx); { // version 0.5 and deliveries record no fingerprint
+	switch last, err := t.lastChange(ctx); { // there is no fingerprint to compare with
 	case err != nil || last.IsZero():
 		return "", err
 	case !moved && t.Path == "":

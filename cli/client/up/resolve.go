@@ -88,8 +88,7 @@ func checkClusterName(id load.Identity, cluster *connect.Cluster, name string) e
 	switch {
 	case id.Cluster != "" && name == "":
 		return fmt.Errorf("project %s belongs in cluster %s (x-shoal.cluster), but the cluster of context %s has no name: choose another "+
-			"--context, or run `peer set cluster-name %[2]s` there, with version 0.6 or later; nothing was changed",
-			id.Name, id.Cluster, cluster.Context)
+			"--context, or run `peer set cluster-name %[2]s` there; nothing was changed", id.Name, id.Cluster, cluster.Context)
 	case id.Cluster != "" && name != id.Cluster:
 		return fmt.Errorf("project %s belongs in cluster %s (x-shoal.cluster), but context %s is cluster %s: choose another --context; "+
 			"nothing was changed", id.Name, id.Cluster, cluster.Context, stdio.Plain(name))

@@ -69,7 +69,7 @@ func TestPinsActAsLocalTags(t *testing.T) {
 	l.state.Store(beforePull)
 	deploys("after an undo", first)
 
-	// A client of version 0.4 does not know the spare pins.
+	// A release may leave outdated spare pins behind.
 	l.pull(PullOptions{})
 	pulled, third := l.spare.Swap(nil), publish(tag, "amd64", "")
 	l.up(Command{CopyImages: copyNone, Pull: true})

@@ -19,7 +19,7 @@ const (
 	ExitCompletes = "complete"
 	// ExitStops counts such a container as not ready.
 	ExitStops = "stop"
-	// OnCrash is ExitStops if OnExit also applies to other exit codes than 0. Such a container is not ready. Nodes of version 0.4 restart it.
+	// OnCrash is ExitStops if OnExit also applies to other exit codes than 0. Such a container is not ready.
 	OnCrash = "shoal.io/on-crash"
 
 	// OOMKill is OOMKillProcess if the kernel may kill one process of a container that exceeds its memory limit, instead of all.

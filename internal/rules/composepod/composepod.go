@@ -22,7 +22,7 @@ const (
 	// OwnCommandAnnotation is "true" on a one-off pod that runs the own command of a service with a single replica.
 	OwnCommandAnnotation = "compose.shoal.io/own-command"
 	// OutputAnnotation is on a one-off pod whose client reads the first container's output through a pipe, so that a slow client blocks the
-	// container. With OutputLogged, the log gets a copy. Nodes of version 0.4 ignore it, and serve the output from the log.
+	// container. With OutputLogged, the log gets a copy.
 	OutputAnnotation = "compose.shoal.io/output"
 	OutputLogged     = "logged"
 	OutputUnlogged   = "unlogged"

@@ -126,7 +126,7 @@ type Planner struct {
 	changed map[string]bool
 }
 
-// NewPlanner begins with the claims of a namespace. The deployed pod templates tell what version 0.4 has delivered.
+// NewPlanner begins with the claims of a namespace. The deployed pod templates tell of deliveries that no ledger has.
 //
 // The order follows the time, because a claim may be newer than its volume's record, as after a restore into a new claim.
 func NewPlanner(claims []corev1.PersistentVolumeClaim, deployed []*corev1.PodTemplateSpec, now time.Time) *Planner {
@@ -138,34 +138,12 @@ func NewPlanner(claims []corev1.PersistentVolumeClaim, deployed []*corev1.PodTem
 			p.order = max(p.order, d.Order+1)
 		}
 	}
-	for _, pod := range deployed {
-		for _, use := range Uses(pod) {
-			switch last := p.Last(use); {
-			case p.ledgers[use.Claim] == nil, last.Order > 0:
-			case last.Source == "":
-				p.ledgers[use.Claim][use.Path] = Delivery{Source: use.Source}
-			case last.Source != use.Source: // the pod that started last has decided
-				p.ledgers[use.Claim][use.Path] = Delivery{Source: "unknown"}
-			}
-		}
-	}
+	p.addUnrecorded(deployed)
 	return p
 }
 
 // Last returns the last delivery to the path of a use. It has no source if there was none.
 func (p *Planner) Last(use Use) Delivery { return p.ledgers[use.Claim][use.Path] }
-
-// Recall completes a delivery that was recorded without its files.
-func (p *Planner) Recall(use Use, files Inventory, checkout string) {
-	last := p.Last(use)
-	if last.Partial {
-		last.Files = last.Files.union(files)
-	} else {
-		last.Files = files
-		last.Checkout = checkout
-	}
-	p.ledgers[use.Claim][use.Path] = last
-}
 
 // Offer makes the files of a use the last delivery to its path.
 func (p *Planner) Offer(use Use, offer Offer) Outcome {

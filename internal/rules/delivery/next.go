@@ -15,11 +15,11 @@ type Delivery struct {
 	// Source is Use.Source, and Checkout that of the Offer.
 	Source   string `json:"source"`
 	Checkout string `json:"checkout,omitempty"`
-	// Step has no order if version 0.4 made the delivery.
+	// Step has no order if the delivery is known only from a pod template.
 	Step
 	// Files are those of the source, and those that left it and were kept. They are nil if they are unknown.
 	Files Inventory `json:"files"`
-	// Partial says that Files lack those of the source. They are left from the delivery before an undo to a revision of version 0.4.
+	// Partial says that Files lack those of the source. They are left from the delivery before an offer with unknown files.
 	Partial bool `json:"partial,omitempty"`
 	// Size is that of the Offer.
 	Size int64 `json:"size,omitempty"`

@@ -34,8 +34,8 @@ func Applies(set *appsv1.ReplicaSet, owner *appsv1.Deployment) bool {
 	return len(writers.Of(&set.Spec.Template.Spec)) > 0
 }
 
-// allowsSecondWriter does not treat the API's default strategy as consent, nor the strategy of a Compose service: version 0.6 gave a
-// rolling update to every service on shared storage.
+// allowsSecondWriter does not treat the API's default strategy as consent, nor the strategy of a Compose service: the conversion
+// chooses that, and a deployed service on shared storage may have a rolling update that nobody asked for.
 func allowsSecondWriter(d *appsv1.Deployment) bool {
 	rolling := d.Spec.Strategy.RollingUpdate
 	switch {

@@ -22,8 +22,8 @@ import (
 // Volumes that existed at the same time never displace each other, so deleting all claims of a namespace loses nothing. Neither does deleting
 // the empty claims that a controller has created in their place. A namespace keeps at most twice its quota.
 
-// BudgetAnnotation is "true" on a volume that may be deleted early. The provisioners set it. Other volumes, such as those of version 0.3, only
-// get a warning; a tenant cannot add to them.
+// BudgetAnnotation is "true" on a volume that may be deleted early. The provisioners set it. Other volumes only get a warning;
+// a tenant cannot add to them.
 const BudgetAnnotation = "shoal.io/kept-budget"
 
 // Trim deletes the kept volumes that exceed their namespace's budget. volumes are the released ones of Shoal's provisioners, and keep is the

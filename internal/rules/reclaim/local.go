@@ -13,7 +13,7 @@ import (
 // Finalizer holds the object of a kept local volume until its node has deleted the directory. A node never deletes data whose object is gone,
 // because it may have missed a change to the policy Retain.
 //
-// Only the node adds the finalizer, and only to a kept volume: version 0.2 would never remove it.
+// Only the node adds the finalizer, and only to a kept volume.
 const Finalizer = "shoal.io/kept-volume"
 
 // Held reports whether a volume has the Finalizer.

@@ -91,8 +91,7 @@ func nowReplicated(class, replicas string) string {
 	return "claims of the class " + class + " now get replicated volumes (replicas: " + replicas + "), also those that are pending"
 }
 
-// isUnreplicated recognizes a class with Longhorn's name that version 0.6 or earlier has adopted. Such a class stays local, because its users may
-// rely on that.
+// isUnreplicated recognizes a class with Longhorn's name that was adopted for local volumes. It stays local, because its users may rely on that.
 func isUnreplicated(class *storagev1.StorageClass) bool {
 	return metav1.HasLabel(class.ObjectMeta, adoptedLabel) && class.Provisioner == localvolume.Provisioner &&
 		strings.Contains(class.Name, longhorn.Class)

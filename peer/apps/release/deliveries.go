@@ -19,8 +19,8 @@ import (
 	"shoal/peer/wire/releaseapi/manifest"
 )
 
-// orderDeliveries stamps the manifests of an undo, and those of a client of version 0.4. Nodes would ignore their files as outdated. A current
-// client has stamped its manifests.
+// orderDeliveries stamps the manifests of an undo, and plain manifests that take a project's claims over, such as those of `peer up -o yaml`.
+// Nodes would ignore their files as outdated. The client stamps the manifests of a Compose project.
 func (s *session) orderDeliveries(ctx context.Context, d *draft) error {
 	if !d.reverting {
 		if unaware, err := s.dropsLedger(ctx, d.Objects); !unaware {
@@ -118,15 +118,10 @@ func (s *session) offer(planner *delivery.Planner, use delivery.Use, offer deliv
 	for _, line := range deletions {
 		s.warn("%s", line)
 	}
-	switch {
-	case kept != "":
+	if kept != "" {
 		s.warn("%s", kept)
-	case last.Source != "" && last.Source != use.Source && delivery.ImageOf(use.Source) != "" && (offer.Files == nil || last.Files == nil):
-		s.warn("no file of %s is deleted from the volume, because version 0.4 does not record which files it delivers", dir)
 	}
-	if last.Partial && last.Source != use.Source && offer.Files != nil {
-		s.warn("the files of %s that only the present revision has stay in the volume, because version 0.4 has not recorded them", dir)
-	}
+	s.warnOfUnrecordedFiles(dir, last, use, offer)
 }
 
 // revertClaim leaves a claim as it is, because a claim cannot shrink. Only its ledger follows the files.

@@ -79,7 +79,9 @@ func (s *session) addSettings(ctx context.Context, facts *releaseapi.Cluster) er
 }
 
 func visibleNode(node corev1.Node) corev1.Node {
-	visible := corev1.Node{Status: corev1.NodeStatus{Addresses: node.Status.Addresses, DeclaredFeatures: node.Status.DeclaredFeatures}}
+	visible := corev1.Node{Status: corev1.NodeStatus{Addresses: node.Status.Addresses}}
+	// For 0.7: its client converts a project differently if a node lacks the features of Compose.
+	visible.Status.DeclaredFeatures = node.Status.DeclaredFeatures
 	visible.Name = node.Name
 	for _, key := range []string{corev1.LabelArchStable, guest.Label} {
 		if value, set := node.Labels[key]; set {

@@ -12,7 +12,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 
-	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/delivery"
 	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
@@ -183,13 +182,6 @@ func (w writer) applyDeployment(ctx context.Context, client dynamic.ResourceInte
 		err = dropPatchOwnership(ctx, client, after)
 	}
 	return manifest.Compare(live, after), after, err
-}
-
-// revertsToSecondWriter reports whether an earlier manifest of a Compose service would start its pod beside one that must be the only writer.
-// Clients before version 0.7 gave a rolling update to a database on shared storage.
-func revertsToSecondWriter(earlier, live manifest.Object) bool {
-	return earlier.GetLabels()[composepod.ServiceLabel] != "" && live.Text("spec", "strategy", "type") == "Recreate" &&
-		manifest.Replicas(earlier) <= 1 && dataOf(earlier) != ""
 }
 
 // dropPatchOwnership leaves the apply as the only owner of the strategy. Otherwise a later manifest without a strategy would keep Recreate.

@@ -215,7 +215,7 @@ func describeClaim(change *releaseapi.Change, claim manifest.Object, readable bo
 // ownPrefix begins the annotations by which one conversion informs the next.
 const ownPrefix = "compose.shoal.io/"
 
-// releaseHash is the annotation by which a new client keeps the Job of an older one.
+// releaseHash is the annotation by which a conversion keeps a Job that has run for its release.
 const releaseHash = ownPrefix + "release-hash"
 
 func volumeName(claim manifest.Object) string {

@@ -20,7 +20,7 @@ func Hash(salt []byte, value any) string {
 	return hex.EncodeToString(sum.Sum(nil))[:10]
 }
 
-// hashedJSON is the encoding of Go 1.26, with which the names of deployed objects were made.
+// hashedJSON is frozen at the encoding of Go 1.26, because the names of deployed objects depend on it.
 var hashedJSON = json.JoinOptions(jsonv1.DefaultOptionsV1(), json.WithMarshalers(json.MarshalToFunc(escapeInvalidUTF8)))
 
 // escapeInvalidUTF8 writes each invalid byte as \ufffd. Later versions of Go write that character without an escape.

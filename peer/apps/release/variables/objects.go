@@ -17,7 +17,7 @@ import (
 	"shoal/peer/wire/releaseapi/manifest"
 )
 
-// JobAnnotation is on a Job since version 0.7, with the hash of the release for which the Job runs.
+// JobAnnotation is on a Job, with the hash of the release for which the Job runs.
 const JobAnnotation = "compose.shoal.io/release-hash"
 
 // JobHash stands for the hash of a release whose variables were applied without its files. secrets are the names of its immutable Secrets.

@@ -14,7 +14,7 @@ import (
 
 // The reasons for which a release cannot get variables without its files.
 var (
-	ErrUnrecorded = errors.New("it is not recorded where its services use variables, because they use none, or a client before 0.7 deployed them")
+	ErrUnrecorded = errors.New("it is not recorded where its services use variables, because they use none, or an earlier version deployed them")
 	errIncomplete = errors.New("it is not known where its services use variables, because a variable names a file to include or extend")
 	errTwoJobs    = errors.New("a deployment of some services has left two Jobs of one service")
 )
