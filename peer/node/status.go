@@ -21,7 +21,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"shoal/internal/rules/delivery"
 	"shoal/internal/rules/guest"
 	"shoal/internal/rules/protocol"
 	"shoal/internal/rules/visitors"
@@ -40,9 +39,11 @@ import (
 	"shoal/runtime/stats"
 )
 
-// declaredFeatures are the protocol level, and the features of the runtime and of the volume manager. The API wants them sorted.
-var declaredFeatures = slices.Sorted(slices.Values(
-	append([]string{protocol.Current.NodeFeature(), delivery.NodeFeature, delivery.KeepFeature}, plan.DeclaredFeatures...)))
+// For 0.7: its client converts a Compose project differently if a node lacks one of these features. That changes mounts and restarts services.
+var composeFeatures = []string{"ShoalDisplacedFiles", "ShoalDockerBehavior", "ShoalDockerNames", "ShoalOrderedDelivery", "ShoalProcessSettings"}
+
+// declaredFeatures has the protocol level and the features of the runtime. The API wants them sorted.
+var declaredFeatures = slices.Sorted(slices.Values(slices.Concat([]string{protocol.Current.NodeFeature()}, plan.DeclaredFeatures, composeFeatures)))
 
 // statusInterval is how often the node's state is checked. The Node is written only if it differs from the stored object.
 const statusInterval = 10 * time.Second

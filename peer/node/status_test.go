@@ -1,6 +1,7 @@
 package node
 
 import (
+	"slices"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -28,6 +29,15 @@ func TestAdvertisedResourcesStay(t *testing.T) {
 		mergeNodeStatus(&stored, want)
 		if !apiequality.Semantic.DeepEqual(stored.Capacity, c.capacityAfter) || !apiequality.Semantic.DeepEqual(stored.Allocatable, c.allocatableAfter) {
 			t.Errorf("%s: capacity %v, allocatable %v", name, stored.Capacity, stored.Allocatable)
+		}
+	}
+}
+
+// For 0.7: its client reads these names.
+func TestNodeDeclaresTheFeaturesOfCompose(t *testing.T) {
+	for _, name := range []string{"ShoalDockerBehavior", "ShoalOrderedDelivery", "ShoalDisplacedFiles", "ShoalProcessSettings", "ShoalDockerNames"} {
+		if !slices.Contains(declaredFeatures, name) {
+			t.Errorf("the node declares %v, without %s", declaredFeatures, name)
 		}
 	}
 }

@@ -8,7 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 
-	"shoal/internal/rules/annotations"
 	"shoal/runtime/engine"
 )
 
@@ -17,7 +16,7 @@ const ResizeRetryInterval = 10 * time.Second
 
 // DeclaredFeatures are the features in the Node's status, sorted. The API accepts a request that needs one only if the node declares it.
 var DeclaredFeatures = []string{"InPlacePodLevelResourcesVerticalScaling", "InPlacePodVerticalScalingInitContainers",
-	"RestartAllContainersOnContainerExits", annotations.NodeFeature, annotations.ProcessFeature, annotations.NamesFeature}
+	"RestartAllContainersOnContainerExits"}
 
 // resize plans an in-place resize: the node grants the new resources, then the cgroups change, and containers restart if their resizePolicy requires
 // it.

@@ -17,10 +17,6 @@ const (
 	DNSRoundRobin = "dnsrr"
 )
 
-// NamesFeature is among the declared features of a Node that acts on the annotations above, and that serves tasks.NAME and the names of shared
-// networks. Nodes of version 0.5 do not.
-const NamesFeature = "ShoalDockerNames"
-
 // GatewayNames reads [HostGateway].
 func GatewayNames(annotations map[string]string) (names []string, err error) {
 	entries, errs := list(annotations, HostGateway)

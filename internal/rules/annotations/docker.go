@@ -37,9 +37,6 @@ const (
 	NetSysctls = "shoal.io/net-sysctls"
 )
 
-// NodeFeature is among the declared features of a Node that acts on [Sync] and on the annotations above. Nodes of version 0.3 ignore them.
-const NodeFeature = "ShoalDockerBehavior"
-
 // Exited reports whether a container has exited and stays so because of [OnExit].
 func Exited(pod *corev1.Pod, status *corev1.ContainerStatus) bool {
 	end := status.State.Terminated

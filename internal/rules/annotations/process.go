@@ -19,9 +19,6 @@ const (
 	Ulimits = "shoal.io/ulimits"
 )
 
-// ProcessFeature is among the declared features of a Node that acts on [StopSignal] and [Ulimits]. Nodes of version 0.4 ignore them.
-const ProcessFeature = "ShoalProcessSettings"
-
 // signalNames are those of Linux, whatever system the client runs on.
 var signalNames = strings.Fields(`HUP INT QUIT ILL TRAP ABRT IOT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CLD CONT STOP TSTP TTIN TTOU
 	URG XCPU XFSZ VTALRM PROF WINCH IO POLL PWR SYS RTMIN RTMAX`)

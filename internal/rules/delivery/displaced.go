@@ -5,8 +5,6 @@ import "time"
 const (
 	// RetentionDays is how long a volume keeps the files that a delivery has overwritten or deleted.
 	RetentionDays = 7
-	// KeepFeature is among the declared features of a Node that keeps such files. Nodes of version 0.5 do not.
-	KeepFeature = "ShoalDisplacedFiles"
 	// SyncDiscarded is the reason of the event that names displaced files that were deleted early, for lack of space.
 	SyncDiscarded = "SyncDiscarded"
 	// SyncPostponed is the reason of the event that names the changes without which a pod has started, because its volume is full.

@@ -28,8 +28,6 @@ const (
 	WritersGroup = 61000
 	// MaxWriters is the most users that a file's access control list names. On ext4, the list must fit into one block.
 	MaxWriters = 400
-	// NodeFeature is among the declared features of a Node that acts on the annotations. Nodes of version 0.4 ignore them.
-	NodeFeature = "ShoalOrderedDelivery"
 	// SyncKept is the reason of the event that names files that left the source and stay in the volume.
 	SyncKept = "SyncKept"
 )
