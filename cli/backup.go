@@ -33,83 +33,101 @@ func verifyBackup(stream io.Reader, passphrase string) (summary string, err erro
 		head.Cluster, time.Now().UTC().Format(time.DateTime+" UTC"), head.Time.UTC().Format(time.DateTime+" UTC"), totals.Keys, totals.Shards), err
 }
 
-// Restore is `peer restore`, which re-creates a cluster from a backup.
+// Restore has the options of a restore of the cluster's objects.
 type Restore struct {
-	keyFlags
-	File  string `arg:"" help:"The backup: a file, or s3://BUCKET/FOLDER/FILE?endpoint=https://HOST:PORT with the keys of the bucket in $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY. A directory stands for its newest backup."`
-	At    string `help:"Use the last backup up to this time, such as 2d or 2026-12-24T18:00. Default: the newest." placeholder:"TIME"`
-	Name  string `help:"Name of this node, unique in the cluster. Default: the host's name."`
-	Check bool   `help:"Only rehearse: restore into a temporary directory, read all volumes and images, and say what the backup has and lacks."`
-	Plan  bool   `help:"Print what peer setup needs to know about the backup, as JSON." hidden:""`
-
-	// DataDir, Key, Backup and Progress are not flags: Run sets them. Backup is the name of the backup file that File resolves to.
-	DataDir  string         `kong:"-"`
-	Key      backupfile.Key `kong:"-"`
-	Backup   string         `kong:"-"`
-	Progress func(string)   `kong:"-"`
+	DataDir string
+	// Name is that of the node, or empty for the hostname.
+	Name string
+	Key  backupfile.Key
+	// Backup is the name of the backup's file.
+	Backup   string
+	Progress func(string)
 }
 
-// Run re-creates a cluster in this host's empty data directory.
-func (r *Restore) Run(ctx context.Context, root *grammar, parts Parts, std stdio.Streams) error {
-	if parts.Restore == nil || parts.Rehearse == nil {
-		return errors.New("this binary was built without the peer daemon")
-	}
-	flags := *r
-	var err error
-	if flags.Key, err = r.key(); err != nil {
-		return err
-	}
-	backup, err := openBackup(ctx, r.File, r.At, flags.Key)
+var _ client.BackupDecoder = (*grammar)(nil)
+
+// CheckBackup implements client.BackupDecoder.
+func (g *grammar) CheckBackup(ctx context.Context, from client.ClusterBackup, std stdio.Streams) error {
+	backup, options, err := g.beginRestore(ctx, from, std.Out)
 	if err != nil {
 		return err
 	}
 	defer backup.Close()
-	if r.Plan {
-		return backup.printPlan(ctx, root.local(), flags.Key, std.Out)
+	if err := g.parts.Rehearse(ctx, options, backup, std.Out); err != nil {
+		return backup.Explain(err)
 	}
-	if backup.name != r.File {
-		fmt.Fprintln(std.Out, backup.name)
+	return backup.check(ctx, std.Out)
+}
+
+// PrintRestorePlan implements client.BackupDecoder.
+func (g *grammar) PrintRestorePlan(ctx context.Context, from client.ClusterBackup, std stdio.Streams) error {
+	backup, err := openBackup(ctx, from)
+	if err != nil {
+		return err
 	}
-	if note := laterDataWarning(backup.scheduled, r.At); note != "" {
-		fmt.Fprintln(std.Out, note)
+	defer backup.Close()
+	return backup.printPlan(ctx, g.local(), std.Out)
+}
+
+// RestoreObjects implements client.BackupDecoder.
+func (g *grammar) RestoreObjects(ctx context.Context, from client.ClusterBackup, nodeName string, std stdio.Streams) error {
+	backup, options, err := g.beginRestore(ctx, from, std.Out)
+	if err != nil {
+		return err
 	}
+	defer backup.Close()
+	options.Name = nodeName
 	begun := time.Now()
-	flags.Backup = filepath.Base(backup.name)
-	flags.DataDir = root.DataDir
-	flags.Progress = stdio.Lines(std.Out)
-	if r.Check {
-		if err := parts.Rehearse(ctx, flags, backup, std.Out); err != nil {
-			return backup.Explain(err)
-		}
-		return backup.check(ctx, flags.Key, std.Out)
-	}
-	if err := parts.Restore(ctx, flags, backup); err != nil {
+	if err := g.parts.Restore(ctx, options, backup); err != nil {
 		return backup.Explain(err)
 	}
 	fmt.Fprintf(std.Out, "Restored the cluster's objects in %s.\n", time.Since(begun).Round(time.Millisecond))
-	return backup.printNextSteps(ctx, r, flags.Key, std.Out)
+	return backup.printNextSteps(ctx, from.BackupLocation, std.Out)
+}
+
+// beginRestore opens a backup for a restore or a check, and says which backup it has chosen.
+func (g *grammar) beginRestore(ctx context.Context, from client.ClusterBackup, out io.Writer) (*openedBackup, Restore, error) {
+	if g.parts.Restore == nil || g.parts.Rehearse == nil {
+		return nil, Restore{}, errors.New("this binary was built without the peer daemon")
+	}
+	backup, err := openBackup(ctx, from)
+	if err != nil {
+		return nil, Restore{}, err
+	}
+	if backup.name != from.Location {
+		fmt.Fprintln(out, backup.name)
+	}
+	if note := laterDataWarning(backup.scheduled, from.At); note != "" {
+		fmt.Fprintln(out, note)
+	}
+	return backup, Restore{DataDir: g.DataDir, Key: backup.key, Backup: filepath.Base(backup.name), Progress: stdio.Lines(out)}, nil
 }
 
 // openedBackup is an open cluster backup.
 type openedBackup struct {
 	*target.File
 	name string
+	key  backupfile.Key
 	// scheduled has the volumes and images. It is nil if the file is not a scheduled backup.
 	scheduled *recovery.Backup
 }
 
-// openBackup opens a backup. address is a file, an object in a bucket, or a directory or bucket from which at selects the backup.
-func openBackup(ctx context.Context, address, at string, key backupfile.Key) (*openedBackup, error) {
-	place, name, err := locate(address)
+// openBackup opens a file, an object in a bucket, or the backup that --at selects from a directory or bucket.
+func openBackup(ctx context.Context, from client.ClusterBackup) (*openedBackup, error) {
+	key, err := backupKey(from.KeyFile, from.PassphraseFlags)
 	if err != nil {
 		return nil, err
 	}
-	if name != "" && at != "" {
+	place, name, err := locate(from.Location)
+	if err != nil {
+		return nil, err
+	}
+	if name != "" && from.At != "" {
 		return nil, errors.New("--at chooses among the backups of a directory or bucket, and a file is given")
 	}
-	b := &openedBackup{name: name}
-	if b.scheduled, err = chooseBackup(ctx, volumefile.Reader{Place: place, Key: key}, "", name, at); err != nil {
-		return nil, fmt.Errorf("%s: %w", address, err)
+	b := &openedBackup{name: name, key: key}
+	if b.scheduled, err = chooseBackup(ctx, volumefile.Reader{Place: place, Key: key}, "", name, from.At); err != nil {
+		return nil, fmt.Errorf("%s: %w", from.Location, err)
 	}
 	if name == "" {
 		b.name = b.scheduled.Name

@@ -8,20 +8,20 @@ import (
 	"path/filepath"
 	"slices"
 
+	"shoal/cli/client"
 	"shoal/cli/client/backupview"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/peer/backup/recovery"
 	"shoal/peer/backup/target"
-	"shoal/peer/state/backupfile"
 	"shoal/peer/wire/adminapi"
 	"shoal/peer/wire/backupplan"
 )
 
 // account reports, for every bound claim and image in a cluster backup, whether the location has its data. With verify it also
 // reads that data.
-func (b *openedBackup) account(ctx context.Context, key backupfile.Key, verify bool) (*backupplan.RestorePlan, *recovery.Contents, error) {
-	contents, err := recovery.ReadContents(b, key)
+func (b *openedBackup) account(ctx context.Context, verify bool) (*backupplan.RestorePlan, *recovery.Contents, error) {
+	contents, err := recovery.ReadContents(b, b.key)
 	if err != nil {
 		return nil, nil, b.Explain(err)
 	}
@@ -46,8 +46,8 @@ func (b *openedBackup) account(ctx context.Context, key backupfile.Key, verify b
 	return plan, contents, nil
 }
 
-func (b *openedBackup) printPlan(ctx context.Context, peer *adminapi.Client, key backupfile.Key, out io.Writer) error {
-	plan, _, err := b.account(ctx, key, false)
+func (b *openedBackup) printPlan(ctx context.Context, peer *adminapi.Client, out io.Writer) error {
+	plan, _, err := b.account(ctx, false)
 	if err != nil {
 		return err
 	}
@@ -57,9 +57,9 @@ func (b *openedBackup) printPlan(ctx context.Context, peer *adminapi.Client, key
 	return stdio.PrintJSON(out, plan)
 }
 
-// check is the second half of `peer restore --check`.
-func (b *openedBackup) check(ctx context.Context, key backupfile.Key, out io.Writer) error {
-	plan, contents, err := b.account(ctx, key, true)
+// check is the second half of `peer backup check`.
+func (b *openedBackup) check(ctx context.Context, out io.Writer) error {
+	plan, contents, err := b.account(ctx, true)
 	if target.IsTransport(err) {
 		return fmt.Errorf("the check is incomplete, and the backup may well be intact: %w", err)
 	}
@@ -87,13 +87,13 @@ func (b *openedBackup) check(ctx context.Context, key backupfile.Key, out io.Wri
 	return nil
 }
 
-// printNextSteps prints the operator's remaining steps after `peer restore`.
-func (b *openedBackup) printNextSteps(ctx context.Context, r *Restore, key backupfile.Key, out io.Writer) error {
+// printNextSteps prints the operator's remaining steps after a restore of the objects.
+func (b *openedBackup) printNextSteps(ctx context.Context, from client.BackupLocation, out io.Writer) error {
 	steps := []string{
 		"Start the first peer here: peer join",
 		"Join the other hosts, under their former names if you can. For a token: peer token create",
 	}
-	plan, _, err := b.account(ctx, key, false)
+	plan, _, err := b.account(ctx, false)
 	if err != nil { // the objects are restored regardless
 		fmt.Fprintf(out, "The backup's volumes and images cannot be listed: %v\n", err)
 		plan = &backupplan.RestorePlan{}
@@ -106,7 +106,7 @@ func (b *openedBackup) printNextSteps(ctx context.Context, r *Restore, key backu
 	}
 	if err != nil || slices.ContainsFunc(plan.Items, func(item backupplan.Item) bool { return !item.Time.IsZero() }) {
 		steps = append(steps, fmt.Sprintf("Restore the volumes and images: peer backup restore-volume --all %s --key-file %s --yes",
-			connect.Quote(r.File), connect.Quote(cmp.Or(r.KeyFile, "KEY"))))
+			connect.Quote(from.Location), connect.Quote(cmp.Or(from.KeyFile, "KEY"))))
 	}
 	steps = append(steps, "Members who were removed or revoked since the backup have access again. To see who has: peer access list")
 	steps = append(steps, "Scheduled backups are off, so that a drill leaves the original's backups alone. To resume: peer set backup-to LOCATION")

@@ -10,7 +10,6 @@ import (
 	"shoal/peer/backup/backupkey"
 )
 
-// The subcommands of `peer backup` pass their flags to the older commands by name.
 func TestBackupSubcommandsRunOnANode(t *testing.T) {
 	data, location := t.TempDir(), t.TempDir()
 	key := filepath.Join(t.TempDir(), "key")
@@ -31,7 +30,6 @@ func TestBackupSubcommandsRunOnANode(t *testing.T) {
 		"backup restore-volume shop/db $dir --of a/b --at 2h --class c -y": data,
 		"backup restore-volume $dir --node n --to m --wait 1m --dry-run":   data,
 		"backup restore-volume $dir --all --allow inconsistent":            data,
-		"backup restore-volume $dir --all --allow-inconsistent":            data,
 	} {
 		args := append(strings.Fields(strings.Replace(line, "$dir", location, 1)), "--key-file", key, "--data-dir", data)
 		if out, err := invoke(t, Parts{}, args...); !strings.Contains(fmt.Sprint(out, err), want) {

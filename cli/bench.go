@@ -18,7 +18,7 @@ type benchCommand struct {
 	Hosts  int      `help:"Size of hosts-fanout (default 47), hosts-guests (200 per core, up to 1000) and hosts-real (50)." placeholder:"N"`
 	Jobs   int      `help:"Number of Jobs in aging (default 10000, or 200 with --quick)." placeholder:"N"`
 	JSON   string   `name:"json" help:"Also write the results to this file." placeholder:"FILE"`
-	Folder string   `name:"work-dir" aliases:"folder" placeholder:"DIR" help:"Directory for the data of peers and references; its disk is the one measured. Default: the system's temporary directory."`
+	Folder string   `name:"work-dir" placeholder:"DIR" help:"Directory for the data of peers and references; its disk is the one measured. Default: the system's temporary directory."`
 }
 
 // Run runs the benchmarks and prints the results.

@@ -38,7 +38,7 @@ func (g *grammar) Complete(path string, command *cobra.Command, before []string,
 		return c.tokens(), false
 	case "sim show", "sim run":
 		return sim.Builtin(), path == "sim run"
-	case "restore", "image import":
+	case "image import":
 		return nil, true
 	}
 	return nil, false

@@ -12,6 +12,7 @@ import (
 	"github.com/pelletier/go-toml/v2/unstable"
 	"go.yaml.in/yaml/v3"
 
+	"shoal/internal/renamed"
 	"shoal/internal/textfile"
 )
 
@@ -25,21 +26,21 @@ func (configFile) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
 	if err != nil {
 		return err
 	}
-	known := map[string]string{} // flag names, by name and by alias
+	known := map[string]bool{}
 	for _, group := range ctx.Selected().AllFlags(true) {
 		for _, flag := range group {
-			known[flag.Name] = flag.Name
-			for _, alias := range flag.Aliases {
-				known[alias] = flag.Name
-			}
+			known[flag.Name] = true
 		}
 	}
 	values := map[string]any{}
 	for _, entry := range entries {
-		entry.key = strings.ToLower(entry.key)
-		name := known[entry.key]
-		if name == "" || entry.key == trace.Flag.Name || entry.key == "help" {
-			return fmt.Errorf("%s, line %d: there is no flag --%s", path, entry.line, entry.key)
+		key := strings.ToLower(entry.key)
+		name := renamed.ConfigKey(key) // the file is stored data, so the keys of all releases work
+		if !known[name] || name == trace.Flag.Name || name == "help" {
+			return fmt.Errorf("%s, line %d: there is no flag --%s", path, entry.line, key)
+		}
+		if name != key {
+			fmt.Fprintf(ctx.Stderr, "Warning: %s, line %d: rename the key %s to %s\n", path, entry.line, key, name)
 		}
 		if _, twice := values[name]; twice {
 			return fmt.Errorf("%s, line %d: %s is given twice", path, entry.line, name)

@@ -184,7 +184,6 @@ func TestDestructiveCommandsFollowOneRule(t *testing.T) {
 		{"revoke b", "all join tokens are deleted", false},
 		{"revoke node/b", "- b is refused", false},
 		{"set-trust b full", "the peer's plan", false},
-		{"set-trust b trusted", "the peer's plan", false},
 		{"volume accept shop/db", "the peer's plan", false},
 		{"volume migrate shop/db --class replicated", "the peer's plan", false},
 		{"volume reset shop/db", "the peer's plan", false},
@@ -261,13 +260,11 @@ func TestLeaveRefusesBeforeItAsks(t *testing.T) {
 	peer := startDestructible(t)
 	peer.verdict.Findings = []departure.Finding{{Reason: departure.LocalClaim, Severity: departure.Refuse, Message: "shop/db is only here"}}
 	out, err := onTerminal(t, "y", false, "leave")
-	if !strings.Contains(fmt.Sprint(err), "add --lose-data") || strings.Contains(out, "[y/N]") || peer.changes != 0 {
+	if !strings.Contains(fmt.Sprint(err), "add --allow data-loss") || strings.Contains(out, "[y/N]") || peer.changes != 0 {
 		t.Errorf("%v\n%s", err, out)
 	}
-	for _, flag := range []string{"--allow=data-loss", "--lose-data"} {
-		if out, err = onTerminal(t, "y", false, "leave", flag); err != nil || !strings.Contains(out, "warning: shop/db is only here") {
-			t.Errorf("%s: %v\n%s", flag, err, out)
-		}
+	if out, err = onTerminal(t, "y", false, "leave", "--allow=data-loss"); err != nil || !strings.Contains(out, "warning: shop/db is only here") {
+		t.Errorf("with --allow data-loss: %v\n%s", err, out)
 	}
 	if _, err = inScript(t, "", "leave", "--allow", "outage"); !strings.Contains(fmt.Sprint(err), "data-loss") {
 		t.Errorf("another command's risk: %v", err)

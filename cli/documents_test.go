@@ -20,6 +20,7 @@ import (
 	"shoal/cli/client"
 	"shoal/cli/client/logs"
 	"shoal/cli/client/stdio"
+	"shoal/internal/renamed"
 	"shoal/internal/testkit/doctest"
 	"shoal/sim/bench"
 )
@@ -95,6 +96,9 @@ func TestCommandsAreUnderstood(t *testing.T) {
 				continue
 			}
 			mention := doctest.Words(span.Text)
+			if strings.HasPrefix(span.At, "CHANGELOG.md:") && isDeleted(mention) {
+				continue
+			}
 			if err := known(parser.Model.Node, mention); err != nil && !isAddedKubectlFlag(verbs, ownVerbs, mention) {
 				t.Errorf("%s: `%s`: %v", span.At, span.Text, err)
 			}
@@ -103,6 +107,14 @@ func TestCommandsAreUnderstood(t *testing.T) {
 	if parsed < 50 {
 		t.Errorf("only %d commands were found", parsed)
 	}
+}
+
+// isDeleted reports whether a mention is a deleted command line, or begins with a deleted flag.
+func isDeleted(mention []string) bool {
+	if len(mention) > 0 && mention[0] == "peer" {
+		return renamed.Check(mention[1:]) != nil
+	}
+	return len(mention) > 0 && slices.ContainsFunc(renamed.All(), func(name renamed.Name) bool { return strings.HasSuffix(name.Former, " "+mention[0]) })
 }
 
 // isAddedKubectlFlag reports whether a mention begins with a flag that peer adds to one of kubectl's commands, or extends.

@@ -26,7 +26,8 @@ import (
 )
 
 // evacuateCommand is run on a full peer over SSH by `peer node reboot`, `remove` and `replace`. It runs there and not on the
-// client, so that a lost connection does not interrupt a migration while a service is stopped.
+// client, so that a lost connection does not interrupt a migration while a service is stopped. No user types its flags: they are
+// a protocol with the clients of this release and the last.
 type evacuateCommand struct {
 	Stage       string        `arg:"" help:"plan prints JSON, run empties the node, finish awaits the workloads on stdin."`
 	Node        string        `arg:"" help:"The node."`

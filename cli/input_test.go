@@ -37,12 +37,12 @@ func TestBackupCommandForms(t *testing.T) {
 	startSocket(t, dir, adminapi.Calls{Backups: calls})
 	const create = "list,make,list" // it names the backups that the retention has removed
 	for line, want := range map[string]string{
-		"backup": "list", "backup list": "list", "backup list -o json": "list", "backups": "list", "backups list": "list",
-		"backup create": create, "backups make": create, "backups create": create,
+		"backup": "list", "backup list": "list", "backup list -o json": "list",
+		"backup create":          create,
 		"backup create a.backup": "write", "backup a.backup": "write", "backup --force nightly": "write",
 		"backup ./list": "write", "backup -": "write",
 		"backup ls": "looks like a command", "backup restore": "looks like a command", "backup create now": "looks like a command",
-		"backup key list": "looks like a command", "backups key create": "looks like a command", "backup --force list": "flag --force",
+		"backup key list": "looks like a command", "backup key create": "looks like a command", "backup --force list": "flag --force",
 		"backup lsit": "did you mean `peer backup list`", "backup create --force": "need a file", "backup --force": "need a file",
 	} {
 		_, err := invoke(t, Parts{}, strings.Fields(line)...)
@@ -86,10 +86,10 @@ func TestDurationsAcceptDays(t *testing.T) {
 	}
 }
 
-// TestAlertsRedirectedPrintsRules: scripts written for 0.2 redirect these commands into files.
+// TestAlertsRedirectedPrintsRules: scripts redirect these commands into files.
 func TestAlertsRedirectedPrintsRules(t *testing.T) {
 	for typed, want := range map[string]string{
-		"alerts": "alert: ShoalPeerLost", "alerts rules": "alert: ShoalPeerLost", "alerts --grafana": `"panels"`, "alerts dashboard": `"panels"`,
+		"alerts": "alert: ShoalPeerLost", "alerts rules": "alert: ShoalPeerLost", "alerts dashboard": `"panels"`,
 	} {
 		if out, err := invoke(t, Parts{}, strings.Fields(typed)...); err != nil || !strings.Contains(out, want) {
 			t.Errorf("peer %s: %v: %s", typed, err, out)

@@ -55,8 +55,8 @@ type Join struct {
 	SystemReserved map[string]string `help:"Resources kept from pods, for the peer and the system: cpu, memory and ephemeral-storage. Default: an eighth of the memory, between 100Mi and 256Mi." placeholder:"RESOURCE=QUANTITY" mapsep:","`
 	EvictionHard   []string          `help:"Thresholds of node pressure, as for the kubelet. Signals that are not given keep their defaults: memory.available<100Mi, nodefs.available<10%, nodefs.inodesFree<5%, imagefs.available<15%, pid.available<5%." placeholder:"SIGNAL<VALUE"`
 	CgroupParent   string            `help:"Parent cgroup of the pods' cgroups. Default: shoal." placeholder:"CGROUP"`
-	HistoryBytes   byteSize          `name:"watch-history-bytes" aliases:"history-bytes" help:"Size of the old object versions that each shard keeps for watches and paginated lists." default:"32MiB" placeholder:"SIZE"`
-	HistoryAge     time.Duration     `name:"watch-history-age" aliases:"history-age" help:"Maximum age of the old object versions that each shard keeps." default:"10m" placeholder:"DURATION"`
+	HistoryBytes   byteSize          `name:"watch-history-bytes" help:"Size of the old object versions that each shard keeps for watches and paginated lists." default:"32MiB" placeholder:"SIZE"`
+	HistoryAge     time.Duration     `name:"watch-history-age" help:"Maximum age of the old object versions that each shard keeps." default:"10m" placeholder:"DURATION"`
 	ReadLeases     bool              `help:"Serve linearizable reads from the leader's lease, without a quorum round trip. Disable on hosts that a hypervisor may pause without their clocks noticing." default:"true" negatable:""`
 	Profiling      bool              `help:"Serve pprof profiles at /debug/pprof of the API, subject to RBAC."`
 	ImageGCHigh    *int              `name:"image-gc-high-threshold" help:"${image_gc_high_help}" placeholder:"PERCENT"`
@@ -68,7 +68,7 @@ type Join struct {
 	KubeletDir     string            `help:"The kubelet directory that CSI drivers and device plugins use. Default: /var/lib/kubelet, or node/kubelet in a custom data directory." placeholder:"DIR"`
 	CNIConfDir     string            `name:"cni-conf-dir" help:"CNI configuration directory, for chained plugins. Default: /etc/cni/net.d." placeholder:"DIR"`
 	CNIBinDir      string            `name:"cni-bin-dir" help:"Directory with CNI plugin binaries. Default: /opt/cni/bin." placeholder:"DIR"`
-	Folder         string            `name:"auto-deploy-dir" aliases:"folder" placeholder:"DIR" help:"Directory with manifests/, charts/ and images/, which are applied at the start and when they change. Default: the data directory."`
+	Folder         string            `name:"auto-deploy-dir" placeholder:"DIR" help:"Directory with manifests/, charts/ and images/, which are applied at the start and when they change. Default: the data directory."`
 	StaticPods     string            `help:"Directory with manifests of static pods, which this host runs without the API." placeholder:"DIR"`
 	Shutdown       time.Duration     `name:"shutdown-grace-period" help:"Total time for pods to terminate when this host shuts down; 0 disables graceful node shutdown." default:"30s" placeholder:"DURATION"`
 	Critical       time.Duration     `name:"shutdown-grace-period-critical-pods" help:"The part of that time reserved for critical pods, which terminate last." default:"10s" placeholder:"DURATION"`

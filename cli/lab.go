@@ -14,7 +14,7 @@ type labCommand struct {
 	Once       bool   `help:"Tear down the lab after the demo instead of waiting for Ctrl-C; the exit status is 0 if the demo succeeded."`
 	NoDemo     bool   `help:"Only start the peers and import the demo's images, as the tutorials need."`
 	WebAddress string `help:"Where the host reaches the demo's Service." default:"127.0.0.1:8080" placeholder:"IP:PORT"`
-	Folder     string `name:"work-dir" aliases:"folder" placeholder:"DIR" help:"Directory for the peers' data. Default: the system's temporary directory."`
+	Folder     string `name:"work-dir" placeholder:"DIR" help:"Directory for the peers' data. Default: the system's temporary directory."`
 }
 
 // Run starts a lab cluster and runs the demo on it.

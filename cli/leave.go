@@ -13,14 +13,14 @@ import (
 )
 
 type leaveCommand struct {
-	Allow    []string `enum:"data-loss" placeholder:"RISK" help:"data-loss: leave even if claims have their data only on this host. The files stay on the host, and the claims' pods cannot start. Alias: --lose-data."`
-	LoseData bool     `hidden:""`
+	Allow []string `enum:"data-loss" placeholder:"RISK" help:"data-loss: leave even if claims have their data only on this host. The files stay on the host, and the claims' pods cannot start."`
 	stdio.Consent
 }
 
+func (l leaveCommand) losesData() bool { return slices.Contains(l.Allow, "data-loss") }
+
 // Run removes the peer from its cluster and prints every step.
 func (l leaveCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
-	l.LoseData = l.LoseData || slices.Contains(l.Allow, "data-loss")
 	return l.Approve(ctx, std, stdio.Change{
 		Plan:      func() error { return l.plan(ctx, root.local(), std.Out) },
 		Question:  "Leave the cluster?",
@@ -45,7 +45,7 @@ func (l leaveCommand) plan(ctx context.Context, peer *adminapi.Client, out io.Wr
 	if err != nil && !errors.Is(err, adminapi.ErrUnknownCall) { // a peer of 0.4 has no check
 		return err
 	}
-	if l.LoseData {
+	if l.losesData() {
 		verdict = verdict.Accept(departure.LocalClaim)
 	}
 	for _, warning := range verdict.With(departure.Warn) {
@@ -55,16 +55,16 @@ func (l leaveCommand) plan(ctx context.Context, peer *adminapi.Client, out io.Wr
 	case err == nil:
 		return nil
 	case len(verdict.About(departure.LastReplica).With(departure.Refuse)) > 0:
-		return fmt.Errorf("%w; nothing was changed. To give the volume up, stop the peer and run `peer uninstall --lose-data`", err)
+		return fmt.Errorf("%w; nothing was changed. To give the volume up, stop the peer and run `peer uninstall --allow data-loss`", err)
 	case verdict.Accept(departure.LocalClaim).Err() == nil:
-		return fmt.Errorf("%w; nothing was changed. To leave without that data, add --lose-data", err)
+		return fmt.Errorf("%w; nothing was changed. To leave without that data, add --allow data-loss", err)
 	default:
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
 }
 
 func (l leaveCommand) leave(ctx context.Context, peer *adminapi.Client, progress func(string)) error {
-	if l.LoseData {
+	if l.losesData() {
 		return peer.LeaveLosingData(ctx, progress)
 	}
 	return peer.Leave(ctx, progress)

@@ -24,11 +24,11 @@ func TestPassphraseFiles(t *testing.T) {
 		"random bytes":                           {"\x00\x01\xFF\n\x02", "\x00\x01\xFF"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			flags := keyFlags{PassphraseFlags: client.PassphraseFlags{PassphraseFile: filepath.Join(t.TempDir(), "passphrase")}}
+			flags := client.PassphraseFlags{PassphraseFile: filepath.Join(t.TempDir(), "passphrase")}
 			if err := os.WriteFile(flags.PassphraseFile, []byte(test.saved), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			key, err := flags.key()
+			key, err := backupKey("", flags)
 			if err != nil {
 				t.Fatal(err)
 			}

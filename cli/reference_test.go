@@ -218,11 +218,7 @@ func flagSyntax(option *kong.Flag) string {
 func settingsReference() string {
 	var rows strings.Builder
 	for _, entry := range setting.All() {
-		help := cell(entry.Help)
-		if entry.Alias != "" {
-			help += " Alias: `" + entry.Alias + "`."
-		}
-		fmt.Fprintf(&rows, "| `%s` | `%s` | %s |\n", entry.Name, entry.Default, help)
+		fmt.Fprintf(&rows, "| `%s` | `%s` | %s |\n", entry.Name, entry.Default, cell(entry.Help))
 	}
 	return "# Settings reference\n\n" + generatedNotice +
 		"Settings apply to the whole cluster. Options of one node are [flags of `peer join`](cli.md#peer-join).\n\n" +

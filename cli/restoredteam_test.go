@@ -45,8 +45,8 @@ func TestRestoreListsMembersAndNeedsNoPreview(t *testing.T) {
 	} {
 		deleted.Store(0)
 		var out strings.Builder
-		r := &bulkRestore{volumeRestoreCommand: &volumeRestoreCommand{}, say: func(line string) { fmt.Fprintln(&out, line) }}
-		r.Yes = c.yes
+		r := &bulkRestore{volumeRestore: &volumeRestore{}, say: func(line string) { fmt.Fprintln(&out, line) }}
+		r.Apply = c.yes
 		r.team.isRestored = c.restored
 		if err := r.team.read(t.Context(), peers.dataDir); err != nil {
 			t.Fatal(err)

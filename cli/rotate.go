@@ -146,7 +146,7 @@ func planRevocation(ctx context.Context, peer *adminapi.Client, node string, out
 // setTrustCommand turns a guest into a full peer, or the reverse.
 type setTrustCommand struct {
 	Peer  string `arg:"" help:"Name of the peer. Run the command on another full peer."`
-	Trust string `arg:"" help:"full or guest. trusted is an alias of full." enum:"full,trusted,guest"`
+	Trust string `arg:"" help:"full or guest." enum:"full,guest"`
 	stdio.Consent
 }
 

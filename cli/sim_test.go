@@ -49,7 +49,7 @@ func TestSimRunsAFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	folder := filepath.Join(t.TempDir(), "failures")
-	out, err := invoke(t, Parts{}, "sim", "run", file, "--folder", folder)
+	out, err := invoke(t, Parts{}, "sim", "run", file, "--output-dir", folder)
 	if err == nil || !strings.Contains(err.Error(), "checks failed") || !strings.Contains(out, "✗ convergence") || !strings.Contains(out, "not within 2s") {
 		t.Errorf("%v:\n%s", err, out)
 	}
@@ -57,7 +57,7 @@ func TestSimRunsAFile(t *testing.T) {
 		t.Errorf("%q is not in what a failure says:\n%s", again, out)
 	}
 	command := out[strings.LastIndex(out, "peer sim run ")+len("peer sim run "):]
-	out, again := invoke(t, Parts{}, "sim", "run", strings.TrimSpace(command), "--shrink", "0s", "--folder", t.TempDir())
+	out, again := invoke(t, Parts{}, "sim", "run", strings.TrimSpace(command), "--shrink", "0s", "--output-dir", t.TempDir())
 	if again == nil || !strings.Contains(out, "✗ convergence") || !strings.Contains(out, "Shrunk from mine, seed 1") {
 		t.Errorf("replayed with %q: %v\n%s", command, again, out)
 	}

@@ -17,7 +17,7 @@ import (
 // shrinkFlags control how a failing scenario is minimized and saved.
 type shrinkFlags struct {
 	Shrink time.Duration `help:"Time limit for minimizing a failing scenario; 0s disables minimization." default:"1m" placeholder:"DURATION"`
-	Folder string        `name:"output-dir" aliases:"folder" help:"Directory for failing scenarios." default:"." placeholder:"DIR" type:"path"`
+	Folder string        `name:"output-dir" help:"Directory for failing scenarios." default:"." placeholder:"DIR" type:"path"`
 }
 
 // explain prints the command that reproduces a failed run. If the run violated an invariant, explain also minimizes the scenario

@@ -18,7 +18,7 @@ type simSoakCommand struct {
 	Seed   *uint64       `help:"The first seed; later runs count up from it. Default: a new one." placeholder:"N"`
 	Seeds  int           `help:"Stop after this many seeds." placeholder:"N"`
 	Shrink time.Duration `help:"Time limit for minimizing a failing scenario." default:"1m" placeholder:"DURATION"`
-	Folder string        `name:"output-dir" aliases:"folder" help:"Directory for failing scenarios and their reports." default:"soak-failures" placeholder:"DIR" type:"path"`
+	Folder string        `name:"output-dir" help:"Directory for failing scenarios and their reports." default:"soak-failures" placeholder:"DIR" type:"path"`
 }
 
 // Run simulates consecutive seeds, saves the failures, and prints a summary. Ctrl-C has the same effect as the time limit.

@@ -23,9 +23,10 @@ import (
 type uninstallCommand struct {
 	stdio.Consent
 	KeepData bool     `help:"Only stop all processes and undo changes to the host, as a reboot would. A peer that is started later resumes from the data directory."`
-	Allow    []string `enum:"data-loss" placeholder:"RISK" help:"data-loss: continue even if data exists only on this host: persistent volumes, the state of a single-peer cluster, or replicas that cannot be moved. Alias: --lose-data."`
-	LoseData bool     `hidden:""`
+	Allow    []string `enum:"data-loss" placeholder:"RISK" help:"data-loss: continue even if data exists only on this host: persistent volumes, the state of a single-peer cluster, or replicas that cannot be moved."`
 }
+
+func (u *uninstallCommand) losesData() bool { return slices.Contains(u.Allow, "data-loss") }
 
 // member describes this host's membership in a cluster.
 type member struct {
@@ -43,7 +44,6 @@ func (u *uninstallCommand) Run(ctx context.Context, root *grammar, std stdio.Str
 	if os.Geteuid() != 0 {
 		return errors.New("uninstalling needs root: use sudo")
 	}
-	u.LoseData = u.LoseData || slices.Contains(u.Allow, "data-loss")
 	here, err := findInstallation(root.DataDir)
 	if err != nil {
 		return err
@@ -93,10 +93,10 @@ func (u *uninstallCommand) membership(ctx context.Context, root *grammar) (membe
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return member{process: process}, nil
-	case err != nil && u.LoseData:
+	case err != nil && u.losesData():
 		return member{process: process}, nil
 	case err != nil:
-		return member{}, fmt.Errorf("cannot read which cluster this host belongs to: %w; use --lose-data to uninstall anyway", err)
+		return member{}, fmt.Errorf("cannot read which cluster this host belongs to: %w; use --allow data-loss to uninstall anyway", err)
 	}
 	m := member{peer: self.Name, cluster: self.Cluster().ID, process: process, guest: self.Guest()}
 	if process == 0 {
@@ -179,28 +179,29 @@ func (u *uninstallCommand) describe(out io.Writer, self member, found *uninstall
 	return nil
 }
 
-// checkDataLoss returns an error if the uninstall would lose data, unless --lose-data allows that.
+// checkDataLoss returns an error if the uninstall would lose data, unless --allow data-loss allows that.
 func (u *uninstallCommand) checkDataLoss(ctx context.Context, root *grammar, self member, found *uninstall.Remains) error {
-	if u.KeepData || u.LoseData || found == nil {
+	if u.KeepData || u.losesData() || found == nil {
 		return nil
 	}
 	if len(found.Volumes) > 0 {
-		return fmt.Errorf("persistent volumes exist only on this host: copy what you need from %s, then use --lose-data",
+		return fmt.Errorf("persistent volumes exist only on this host: copy what you need from %s, then use --allow data-loss",
 			strings.Join(found.Volumes, ", "))
 	}
 	handsOver := self.process != 0 && !self.alone && !self.removed && self.noHandover == ""
 	if !handsOver && len(found.LastCopies) > 0 {
 		return fmt.Errorf("this host has the last in-sync replica of replicated volumes, in %s: run its peer until other nodes have taken them "+
-			"over, or use --lose-data", strings.Join(found.LastCopies, ", "))
+			"over, or use --allow data-loss", strings.Join(found.LastCopies, ", "))
 	}
 	if self.alone {
-		return fmt.Errorf("%s is the only peer of its cluster, and all data of the cluster would be lost: save them with `peer backup FILE`, then give --lose-data", self.peer)
+		return fmt.Errorf("%s is the only peer of its cluster, and all data of the cluster would be lost: "+
+			"save it with `peer backup create FILE`, then use --allow data-loss", self.peer)
 	}
 	if self.guest && (self.noHandover != "" || self.process == 0) {
-		return fmt.Errorf("the guest %s cannot reach its cluster: run `peer revoke %[1]s` on a full peer, then use --lose-data", self.peer)
+		return fmt.Errorf("the guest %s cannot reach its cluster: run `peer revoke %[1]s` on a full peer, then use --allow data-loss", self.peer)
 	}
 	if self.noHandover != "" {
-		return fmt.Errorf("%s cannot hand over its replicas: %s. If the other peers are permanently lost, use --lose-data",
+		return fmt.Errorf("%s cannot hand over its replicas: %s. If the other peers are permanently lost, use --allow data-loss",
 			self.peer, self.noHandover)
 	}
 	if self.peer == "" || self.process != 0 {
@@ -208,7 +209,7 @@ func (u *uninstallCommand) checkDataLoss(ctx context.Context, root *grammar, sel
 	}
 	if err := checkQuorumWithout(ctx, root.DataDir); err != nil {
 		return fmt.Errorf("%s is not running, so it cannot hand over its replicas, and the other peers did not confirm that they can do without it "+
-			"(%w): start it and run this command again, or use --lose-data", self.peer, err)
+			"(%w): start it and run this command again, or use --allow data-loss", self.peer, err)
 	}
 	return nil
 }
@@ -274,19 +275,19 @@ func (u *uninstallCommand) leave(ctx context.Context, root *grammar, self member
 	switch {
 	case u.KeepData || self.peer == "" || self.alone || self.removed:
 		return nil
-	case self.noHandover != "": // --lose-data was given
+	case self.noHandover != "": // --allow data-loss was given
 		progress("no other peer takes over; if the cluster has another peer later, run there: peer delete node " + self.peer)
 		return nil
 	case self.process != 0:
-		if err := (leaveCommand{LoseData: u.LoseData}).leave(ctx, root.local(), progress); err != nil {
+		if err := (leaveCommand{Allow: u.Allow}).leave(ctx, root.local(), progress); err != nil {
 			return fmt.Errorf("%s could not leave its cluster: %w; nothing was removed. If the other peers are permanently lost, stop this peer "+
-				"and run this command again with --lose-data", self.peer, err)
+				"and run this command again with --allow data-loss", self.peer, err)
 		}
 		return nil
 	}
 	progress("telling the other peers that " + self.peer + " is gone")
 	err := deleteNode(ctx, root.DataDir, self.peer)
-	if err != nil && u.LoseData {
+	if err != nil && u.losesData() {
 		progress(fmt.Sprintf("no other peer could be notified (%v); if there is one, run there: kubectl delete node %s", err, self.peer))
 		return nil
 	}

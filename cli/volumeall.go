@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client"
 	"shoal/cli/client/backupview"
 	"shoal/cli/client/stdio"
 	"shoal/internal/sleep"
@@ -24,7 +25,7 @@ import (
 
 // bulkRestore is `peer backup restore-volume --all` or `--node`. It restores only data that the cluster lacks, so a second run continues the first.
 type bulkRestore struct {
-	*volumeRestoreCommand
+	*volumeRestore
 	peer *adminapi.Client
 	say  func(string)
 	// backup is nil for a file that is not a scheduled backup.
@@ -37,11 +38,8 @@ type bulkRestore struct {
 	team     restoredTeam
 }
 
-func (c *volumeRestoreCommand) restoreMany(ctx context.Context, root *grammar, std stdio.Streams) error {
-	switch {
-	case c.Place != "":
-		return errors.New("--all and --node take only the location: peer backup restore-volume --all LOCATION")
-	case c.All && c.Node != "" || c.Of != "" || c.Class != "":
+func (c *volumeRestore) restoreMany(ctx context.Context, root *grammar, std stdio.Streams) error {
+	if c.All && c.Node != "" || c.Of != "" || c.Class != "" {
 		return errors.New("--all and --node go neither together nor with --of or --class")
 	}
 	peer := root.local()
@@ -49,7 +47,7 @@ func (c *volumeRestoreCommand) restoreMany(ctx context.Context, root *grammar, s
 	if err != nil {
 		return err
 	}
-	r := &bulkRestore{volumeRestoreCommand: c, peer: peer, say: stdio.Lines(std.Out)}
+	r := &bulkRestore{volumeRestore: c, peer: peer, say: stdio.Lines(std.Out)}
 	for _, claim := range data.Claims {
 		r.claims = append(r.claims, claim.Item)
 	}
@@ -60,7 +58,7 @@ func (c *volumeRestoreCommand) restoreMany(ctx context.Context, root *grammar, s
 		return fmt.Errorf("no claim has its volume on node %s: see `peer volume list`", c.Node)
 	}
 	if err := r.open(ctx, data); err != nil {
-		return fmt.Errorf("%s: %w; nothing was changed", c.Volume, err)
+		return fmt.Errorf("%s: %w; nothing was changed", c.Location, err)
 	}
 	r.team.isRestored = data.RestoredFrom != ""
 	if err := r.team.read(ctx, root.DataDir); err != nil {
@@ -86,11 +84,11 @@ func (c *volumeRestoreCommand) restoreMany(ctx context.Context, root *grammar, s
 
 // open chooses the backup: the one that the arguments name, else the one that the cluster was restored from, else the newest.
 func (r *bulkRestore) open(ctx context.Context, data *adminapi.ClusterData) error {
-	key, err := (keyFlags{KeyFile: r.KeyFile}).key()
+	key, err := backupKey(r.KeyFile, client.PassphraseFlags{})
 	if err != nil {
 		return err
 	}
-	place, name, err := locate(r.Volume)
+	place, name, err := locate(r.Location)
 	if err != nil {
 		return err
 	}
@@ -136,7 +134,7 @@ func (r *bulkRestore) restoreImages(ctx context.Context) error {
 			r.say(fmt.Sprintf("Image %s, which nothing uses, is not restored: %v.", name, err))
 		}
 	}
-	if !r.Yes || len(images) == 0 {
+	if !r.Apply || len(images) == 0 {
 		return nil
 	}
 	return r.peer.Restores().RetryPods(ctx)
@@ -151,7 +149,7 @@ func (r *bulkRestore) restoreImage(ctx context.Context, image imageapi.Listed, d
 	}
 	r.say(fmt.Sprintf("Image %s: restoring %s.", image.Names()[0], backupview.Size(image.Size())))
 	for _, blob := range image.Blobs {
-		if done[blob] || !r.Yes {
+		if done[blob] || !r.Apply {
 			continue
 		}
 		err := streamRestore(func(to io.Writer) error {
@@ -178,14 +176,14 @@ func (r *bulkRestore) restoreClaim(ctx context.Context, claim adminapi.ClaimData
 		r.say(fmt.Sprintf("Claim %s keeps the data that it has.", claim.Name))
 		return nil
 	case r.team.previewOf(claim.Name) != "":
-		r.say(r.team.settlePreview(ctx, claim, r.Yes))
+		r.say(r.team.settlePreview(ctx, claim, r.Apply))
 		return nil
 	case claim.State == adminapi.DataUnknown:
 		return fmt.Errorf("%s; if that node is lost for good, first remove it with `peer delete node`", claim.Unknown)
 	case r.backup == nil:
 		return errNotScheduled
 	}
-	source, err := r.backup.Catalog.SourceFor(r.backup.Backup, restoreTarget(claim, r.Volume), r.claims, r.AllowInconsistent)
+	source, err := r.backup.Catalog.SourceFor(r.backup.Backup, restoreTarget(claim, r.Location), r.claims, r.AllowsInconsistent())
 	switch {
 	case err != nil:
 		return err
@@ -217,7 +215,7 @@ func sentence(reason string) string {
 func (r *bulkRestore) restoreVolume(ctx context.Context, claim adminapi.ClaimData, chain *backupplan.Chain) error {
 	if claim.Kind == backupplan.Replicated {
 		head, err := r.backup.Describe(ctx, chain.Last())
-		if err != nil || !r.Yes {
+		if err != nil || !r.Apply {
 			return err
 		}
 		return restoreReplicated(ctx, r.peer.Volumes(), r.backup.Reader, head, adminapi.VolumeRestore{Volume: claim.Volume}, r.say)
@@ -226,7 +224,7 @@ func (r *bulkRestore) restoreVolume(ctx context.Context, claim adminapi.ClaimDat
 	if claim.State == adminapi.DataNodeGone {
 		to.Node = r.To
 	}
-	if err := r.peer.Restores().Files(ctx, to, strings.NewReader(""), r.say); err != nil || !r.Yes {
+	if err := r.peer.Restores().Files(ctx, to, strings.NewReader(""), r.say); err != nil || !r.Apply {
 		return err
 	}
 	to.DryRun = false
@@ -235,7 +233,7 @@ func (r *bulkRestore) restoreVolume(ctx context.Context, claim adminapi.ClaimDat
 
 // finish prints the result. With --wait it first waits for the workloads, unless data is missing.
 func (r *bulkRestore) finish(ctx context.Context) error {
-	if r.Yes && r.Wait > 0 && len(r.missing) == 0 {
+	if r.Apply && r.Wait > 0 && len(r.missing) == 0 {
 		var err error
 		if r.missing, err = r.awaitWorkloads(ctx); err != nil {
 			return err
@@ -248,7 +246,7 @@ func (r *bulkRestore) finish(ctx context.Context) error {
 		r.say("  " + line)
 	}
 	switch {
-	case !r.Yes:
+	case !r.Apply:
 		r.say("Nothing was changed. Add --yes to restore.")
 	case len(r.missing) == 0 && r.Wait > 0:
 		r.say(fmt.Sprintf("Volumes and images restored: %d. All workloads are ready.", r.restored))

@@ -31,7 +31,8 @@ func TestRestoreWaitsUntilWorkloadsAreReady(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			peer := adminapi.NewRemoteClient(&http.Client{Transport: slowWorkloads{began}}, "http://127.0.0.1")
-			restore := &bulkRestore{volumeRestoreCommand: &volumeRestoreCommand{Wait: wait}, peer: peer, say: func(string) {}}
+			restore := &bulkRestore{volumeRestore: &volumeRestore{}, peer: peer, say: func(string) {}}
+			restore.Wait = wait
 			unready, err := restore.awaitWorkloads(t.Context())
 			if got := fmt.Sprint(unready, " after ", time.Since(began)); err != nil || got != want {
 				t.Errorf("--wait %s: %s, %v; want %s", wait, got, err, want)

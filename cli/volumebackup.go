@@ -26,22 +26,16 @@ import (
 	"shoal/peer/wire/backupplan"
 )
 
-// volumeBackupLocation holds the arguments that locate and decrypt volume backups.
-type volumeBackupLocation struct {
-	Place   string `arg:"" name:"location" help:"The directory or bucket with the backups."`
-	KeyFile string `help:"File with the secret key from 'peer backup key'." placeholder:"FILE"`
-}
-
-// open returns the location with the backups of all volumes.
-func (l volumeBackupLocation) open(ctx context.Context) (*recovery.Location, []catalog.Version, error) {
+// openVolumeBackups returns the location with the backups of all volumes.
+func openVolumeBackups(ctx context.Context, l client.BackupLocation) (*recovery.Location, []catalog.Version, error) {
 	if l.KeyFile == "" {
 		return nil, nil, errors.New("--key-file is missing: volume backups are encrypted for the key from `peer backup key`")
 	}
-	key, err := (keyFlags{KeyFile: l.KeyFile}).key()
+	key, err := backupKey(l.KeyFile, client.PassphraseFlags{})
 	if err != nil {
 		return nil, nil, err
 	}
-	place, err := openLocation(l.Place)
+	place, err := openLocation(l.Location)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -64,13 +58,6 @@ func openLocation(address string) (place target.Depot, err error) {
 	return place, err
 }
 
-type volumeBackupsCommand struct {
-	volumeBackupLocation
-	Of     string `help:"List only the backups of a claim (NAMESPACE/CLAIM) or of a volume." placeholder:"NAME"`
-	Output string `short:"o" help:"Output format: text or json." enum:"text,json" default:"text"`
-	Type   string `help:"local, replicated or all. Default: all, but replicated with -o json." enum:",local,replicated,all" default:""`
-}
-
 // listedVolumeBackup is an element of the JSON output.
 type listedVolumeBackup struct {
 	Claim    string    `json:"claim"`
@@ -81,16 +68,16 @@ type listedVolumeBackup struct {
 	Size     int64     `json:"size"`
 	File     string    `json:"file"`
 	Problem  string    `json:"problem,omitempty"`
-	// Partial is set if the backup can be restored only with --allow-inconsistent.
+	// Partial is set if the backup can be restored only with --allow inconsistent.
 	Partial bool `json:"partial,omitempty"`
 	// restored is the disk space that a restore needs, or 0 if no manifest has it. The table calls it SIZE, as `peer backup list` does, and
 	// shows Size as STORED.
 	restored int64
 }
 
-// list converts versions to output rows. The JSON stays compatible with version 0.3, whose scripts assume that every element is the
+// listVersions converts versions to output rows. The JSON stays compatible with version 0.3, whose scripts assume that every element is the
 // backup of a replicated volume, and that every problem is a broken chain. Size counts only the files that a backup has added.
-func (c *volumeBackupsCommand) list(versions []catalog.Version) []listedVolumeBackup {
+func listVersions(c client.VolumeListFlags, versions []catalog.Version) []listedVolumeBackup {
 	kind := backupplan.Kind(c.Type)
 	if kind == "" && c.Output == "json" {
 		kind = backupplan.Replicated
@@ -114,7 +101,7 @@ func (c *volumeBackupsCommand) list(versions []catalog.Version) []listedVolumeBa
 			one.Type = "full"
 		}
 		if v.Partial && v.Kind == backupplan.Local {
-			one.Problem = cmp.Or(one.Problem, "backup file "+one.File+" may be inconsistent, and is restored only with --allow-inconsistent")
+			one.Problem = cmp.Or(one.Problem, "backup file "+one.File+" may be inconsistent, and is restored only with --allow inconsistent")
 		}
 		if (kind == "" || kind == "all" || kind == v.Kind) && (c.Of == "" || c.Of == one.Claim || c.Of == one.Volume) {
 			listed = append(listed, one)
@@ -124,9 +111,9 @@ func (c *volumeBackupsCommand) list(versions []catalog.Version) []listedVolumeBa
 	return listed
 }
 
-// Run lists the backups. It needs no cluster.
-func (c *volumeBackupsCommand) Run(ctx context.Context, std stdio.Streams) error {
-	location, versions, err := c.open(ctx)
+// ListVolumeBackups implements client.BackupDecoder.
+func (*grammar) ListVolumeBackups(ctx context.Context, c client.VolumeListing, std stdio.Streams) error {
+	location, versions, err := openVolumeBackups(ctx, c.BackupLocation)
 	if err != nil {
 		return err
 	}
@@ -137,7 +124,7 @@ func (c *volumeBackupsCommand) Run(ctx context.Context, std stdio.Streams) error
 	for _, err := range unreadable {
 		fmt.Fprintln(std.Err, "warning: "+stdio.Plain(err.Error()))
 	}
-	listed := c.list(versions)
+	listed := listVersions(c.VolumeListFlags, versions)
 	switch {
 	case c.Output == "json":
 		return stdio.PrintJSON(std.Out, listed)
@@ -152,7 +139,7 @@ func (c *volumeBackupsCommand) Run(ctx context.Context, std stdio.Streams) error
 		switch {
 		case b.Partial:
 			chain = "partial"
-			remark = cmp.Or(remark, "a partial backup lacks other volumes of its pod, and is restored only with --allow-inconsistent")
+			remark = cmp.Or(remark, "a partial backup lacks other volumes of its pod, and is restored only with --allow inconsistent")
 		case b.Problem != "":
 			chain = "broken"
 		}
@@ -165,35 +152,24 @@ func (c *volumeBackupsCommand) Run(ctx context.Context, std stdio.Streams) error
 	return client.PrintWithRemarks(std.Out, table, remarks)
 }
 
-type volumeRestoreCommand struct {
-	Volume  string `arg:"" help:"NAMESPACE/CLAIM, or the name of the volume. Left out with --all and --node."`
-	Place   string `arg:"" optional:"" name:"location" help:"The directory or bucket with the backups."`
-	KeyFile string `help:"File with the secret key from 'peer backup key'." placeholder:"FILE"`
-	All     bool   `help:"Restore all volumes and images whose data the cluster lacks. Existing data is never replaced."`
-	Node    string `help:"Restore the volumes whose data was lost with this node." placeholder:"NAME"`
-	To      string `help:"Node for a local volume that has none. Default: its former node, else this one; with --all, none." placeholder:"NODE"`
-	Of      string `help:"Use the backups of another claim (NAMESPACE/CLAIM) or volume." placeholder:"NAME"`
-	At      string `help:"Use the last backup up to this time, such as 2h or 2026-12-24T18:00. Default: the newest." placeholder:"TIME"`
-	Class   string `help:"Storage class of a claim that is created. Default: the one that was backed up." placeholder:"NAME"`
+// volumeRestore is one run of `peer backup restore-volume`.
+type volumeRestore struct{ client.VolumeRestore }
 
-	Allow             []string      `enum:"inconsistent" placeholder:"RISK" help:"inconsistent: use the newest copy of a volume, even if its pause or another volume of its pod has failed. Alias: --allow-inconsistent."`
-	AllowInconsistent bool          `hidden:""`
-	Wait              time.Duration `help:"With --all or --node: wait this long for all workloads to be ready." placeholder:"DURATION"`
-	Yes               bool          `help:"Restore. Without this flag the command checks the backup and the target, but changes nothing."`
+// RestoreVolume implements client.BackupDecoder.
+func (g *grammar) RestoreVolume(ctx context.Context, restore client.VolumeRestore, std stdio.Streams) error {
+	c := &volumeRestore{restore}
+	if c.All || c.Node != "" {
+		return c.restoreMany(ctx, g, std)
+	}
+	return c.restoreOne(ctx, g, std)
 }
 
-// Run decrypts the backup here, where the key is, and streams the data to the peer on this host.
-func (c *volumeRestoreCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
-	c.AllowInconsistent = c.AllowInconsistent || slices.Contains(c.Allow, "inconsistent")
-	switch {
-	case c.All || c.Node != "":
-		return c.restoreMany(ctx, root, std)
-	case c.Place == "":
-		return errors.New("the location of the backups is missing: peer backup restore-volume NAMESPACE/CLAIM LOCATION")
-	case c.Wait != 0:
+// restoreOne decrypts the backup here, where the key is, and streams the data to the peer on this host.
+func (c *volumeRestore) restoreOne(ctx context.Context, root *grammar, std stdio.Streams) error {
+	if c.Wait != 0 {
 		return errors.New("--wait needs --all or --node")
 	}
-	location, versions, err := volumeBackupLocation{c.Place, c.KeyFile}.open(ctx)
+	location, versions, err := openVolumeBackups(ctx, c.BackupLocation)
 	if err != nil {
 		return err
 	}
@@ -217,31 +193,31 @@ func (c *volumeRestoreCommand) Run(ctx context.Context, root *grammar, std stdio
 	if version.Kind == backupplan.Local {
 		return c.restoreLocal(ctx, root.local(), location, claim, version, say)
 	}
-	return c.restoreReplicated(ctx, root.local().Volumes(), location.Reader, cmp.Or(claim.Volume, c.Volume), version, say)
+	return c.restoreReplicated(ctx, root.local().Volumes(), location.Reader, cmp.Or(claim.Volume, c.Claim), version, say)
 }
 
 // findClaim returns the claim to restore. It has no kind and no volume unless it is bound.
-func (c *volumeRestoreCommand) findClaim(ctx context.Context, peer *adminapi.Client, backups []catalog.Version) (
+func (c *volumeRestore) findClaim(ctx context.Context, peer *adminapi.Client, backups []catalog.Version) (
 	claim adminapi.ClaimData, err error) {
 	data, err := peer.Restores().Claims(ctx)
 	if err != nil && !errors.Is(err, adminapi.ErrUnknownCall) { // version 0.3
 		return claim, err
 	}
-	i := slices.IndexFunc(data.Claims, func(d adminapi.ClaimData) bool { return d.Name == c.Volume || d.Volume == c.Volume })
+	i := slices.IndexFunc(data.Claims, func(d adminapi.ClaimData) bool { return d.Name == c.Claim || d.Volume == c.Claim })
 	if i >= 0 && data.Claims[i].Kind == backupplan.Local {
 		return data.Claims[i], nil
 	}
-	claim.Name = c.Volume
+	claim.Name = c.Claim
 	if i >= 0 {
 		claim = data.Claims[i]
 	}
-	if i >= 0 || err != nil || !strings.Contains(c.Volume, "/") {
+	if i >= 0 || err != nil || !strings.Contains(c.Claim, "/") {
 		// The name is resolved once, so that the source and the target are the same volume.
 		claim.Kind = backupplan.Replicated
-		claim.Volume, err = peer.Volumes().Resolve(ctx, c.Volume)
+		claim.Volume, err = peer.Volumes().Resolve(ctx, c.Claim)
 	}
 	if err != nil && i < 0 {
-		err = cmp.Or(missingNamespace(c.Volume, data.Claims, backups), err)
+		err = cmp.Or(missingNamespace(c.Claim, data.Claims, backups), err)
 	}
 	return claim, err
 }
@@ -263,16 +239,16 @@ func missingNamespace(name string, claims []adminapi.ClaimData, backups []catalo
 	return fmt.Errorf("name the claim %s as NAMESPACE/CLAIM: %s", name, strings.Join(slices.Compact(matches), " or "))
 }
 
-func (c *volumeRestoreCommand) choose(listed *catalog.Catalog, all []catalog.Version, claim adminapi.ClaimData) (catalog.Version, []string, error) {
+func (c *volumeRestore) choose(listed *catalog.Catalog, all []catalog.Version, claim adminapi.ClaimData) (catalog.Version, []string, error) {
 	at, err := parseAt(c.At)
 	if err != nil {
 		return catalog.Version{}, nil, err
 	}
-	query := catalog.Query{Of: c.Of, Into: restoreTarget(claim, c.Place), At: at, Inconsistent: c.AllowInconsistent}
+	query := catalog.Query{Of: c.Of, Into: restoreTarget(claim, c.Location), At: at, Inconsistent: c.AllowsInconsistent()}
 	version, notes, err := listed.Find(all, query)
 	if errors.Is(err, catalog.ErrNoBackup) {
 		err = fmt.Errorf("%s: %w. `peer backup list-volumes` lists the backups, and --of NAMESPACE/CLAIM takes those of another volume or claim",
-			c.Place, err)
+			c.Location, err)
 	}
 	return version, notes, err
 }
@@ -282,23 +258,23 @@ func restoreTarget(claim adminapi.ClaimData, location string) catalog.Target {
 }
 
 // restoreReplicated restores into a volume, or into a new volume for a claim.
-func (c *volumeRestoreCommand) restoreReplicated(ctx context.Context, volumes adminapi.VolumeCalls, reader volumefile.Reader, into string,
+func (c *volumeRestore) restoreReplicated(ctx context.Context, volumes adminapi.VolumeCalls, reader volumefile.Reader, into string,
 	version catalog.Version, say func(string)) error {
 	if c.To != "" {
 		return errors.New("--to applies only to local volumes: a replicated volume is restored on this node")
 	}
 	to := adminapi.VolumeRestore{Volume: into, Create: strings.Contains(into, "/"), Class: c.Class, DryRun: true}
 	if c.Class != "" && !to.Create {
-		return fmt.Errorf("--class applies only to a claim that is created, and %s exists", c.Volume)
+		return fmt.Errorf("--class applies only to a claim that is created, and %s exists", c.Claim)
 	}
 	head, err := reader.Describe(ctx, version.Chain.Last())
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
 	if !to.Create {
-		say("It replaces all data in " + c.Volume + ".")
+		say("It replaces all data in " + c.Claim + ".")
 	}
-	if c.Yes {
+	if c.Apply {
 		to.DryRun = false
 		return restoreReplicated(ctx, volumes, reader, head, to, say)
 	}

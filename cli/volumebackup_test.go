@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal/cli/client"
 	"shoal/peer/backup/catalog"
 	"shoal/peer/wire/adminapi"
 	"shoal/peer/wire/backupplan"
@@ -24,7 +25,7 @@ func TestRestoreOfARecreatedClaimNamesTheCommand(t *testing.T) {
 		"gb/rows": {backupOf("gb/rows", "pvc-2", 2)},
 		"pvc-2":   {backupOf("gb/rows", "pvc-1", 1), backupOf("gb/rows", "pvc-2", 2)},
 	} {
-		command := volumeRestoreCommand{Volume: "gb/rows", Place: "/backups"}
+		command := volumeRestore{client.VolumeRestore{Claim: "gb/rows", Location: "/backups"}}
 		_, _, err := command.choose(&catalog.Catalog{}, backups, claim)
 		for _, want := range []string{"gb/rows was re-created", "`peer backup restore-volume gb/rows /backups --of " + of + " --key-file FILE`"} {
 			if !strings.Contains(fmt.Sprint(err), want) {
@@ -36,7 +37,7 @@ func TestRestoreOfARecreatedClaimNamesTheCommand(t *testing.T) {
 			t.Errorf("--of %s chooses %q: %v", of, version.Volume.Volume, err)
 		}
 	}
-	command := volumeRestoreCommand{Volume: "gb/rows", Place: "/backups"}
+	command := volumeRestore{client.VolumeRestore{Claim: "gb/rows", Location: "/backups"}}
 	_, _, err := command.choose(&catalog.Catalog{}, []catalog.Version{backupOf("shop/rows", "pvc-1", 1)}, claim)
 	if err == nil || strings.Contains(err.Error(), "re-created") {
 		t.Errorf("a claim without any backup: %v", err)
@@ -56,7 +57,7 @@ func TestClaimWithoutItsNamespace(t *testing.T) {
 }
 
 func TestListedBackupHasBothSizes(t *testing.T) {
-	listed := (&volumeBackupsCommand{}).list([]catalog.Version{backupOf("gb/rows", "pvc-1", 1)})
+	listed := listVersions(client.VolumeListFlags{}, []catalog.Version{backupOf("gb/rows", "pvc-1", 1)})
 	if len(listed) != 1 || listed[0].restored != 1<<30 || listed[0].Size != 4<<20 {
 		t.Errorf("%+v, want 1 GiB restored and 4 MiB stored", listed)
 	}

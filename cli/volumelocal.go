@@ -17,7 +17,7 @@ import (
 )
 
 // restoreLocal restores one local volume.
-func (c *volumeRestoreCommand) restoreLocal(ctx context.Context, peer *adminapi.Client, location *recovery.Location, claim adminapi.ClaimData,
+func (c *volumeRestore) restoreLocal(ctx context.Context, peer *adminapi.Client, location *recovery.Location, claim adminapi.ClaimData,
 	backup catalog.Version, say func(string)) error {
 	if claim.State == adminapi.DataPresent {
 		say("It replaces all data in " + claim.Name + ".")
@@ -35,7 +35,7 @@ func (c *volumeRestoreCommand) restoreLocal(ctx context.Context, peer *adminapi.
 	if err := peer.Restores().Files(ctx, dryRun, strings.NewReader(""), say); err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
-	if c.Yes {
+	if c.Apply {
 		return restoreFiles(ctx, peer, location, backup.Chain, to, say)
 	}
 	if err := location.MergeFiles(ctx, io.Discard, backup.Chain); err != nil {

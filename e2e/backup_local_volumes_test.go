@@ -66,7 +66,7 @@ func (b localBackups) create(t *testing.T) string {
 }
 
 func (b localBackups) check() []string {
-	return []string{"restore", "--check", "--key-file", b.key, b.dir}
+	return []string{"backup", "check", "--key-file", b.key, b.dir}
 }
 
 func (b localBackups) accounting(t *testing.T) {
@@ -122,8 +122,8 @@ func (b localBackups) fidelity(t *testing.T) {
 	b.in(t, filesNamespace, "files", "cd /data; echo bbbb >backdated; touch -t 200001010000 backdated; ln large third")
 	want := must1(filetree.Digest(dir))(t)
 	b.create(t)
-	wants(t, flat(b.says(t, "volume", "backups", b.dir, "--key-file", b.key, "--of", "kept/files")), "full", "incremental")
-	asJSON := []string{"volume", "backups", b.dir, "--key-file", b.key, "-o", "json"}
+	wants(t, flat(b.says(t, "backup", "list-volumes", b.dir, "--key-file", b.key, "--of", "kept/files")), "full", "incremental")
+	asJSON := []string{"backup", "list-volumes", b.dir, "--key-file", b.key, "-o", "json"}
 	if listed := flat(b.says(t, asJSON...)); listed != "[]" {
 		t.Errorf("a script of version 0.3, which expects replicated volumes, gets %s", listed)
 	}
@@ -168,7 +168,7 @@ func (b localBackups) badFiles(t *testing.T) {
 	}
 	other := filepath.Join(t.TempDir(), "key")
 	b.says(t, "backup", "key", other)
-	b.fails(t, []string{"volume", "restore", "kept/files", b.dir, "--key-file", other, "--yes"}, "encrypted for another key")
+	b.fails(t, []string{"backup", "restore-volume", "kept/files", b.dir, "--key-file", other, "--yes"}, "encrypted for another key")
 	must(t, os.Remove(file))
 	b.fails(t, b.restore("kept/files", "--yes"), filepath.Base(file)+" is missing")
 	if after := must1(filetree.Summarize(dir))(t); after != before {
@@ -215,7 +215,7 @@ func (b localBackups) shortPause(t *testing.T) {
 	b.fails(t, []string{"backup", "create", "--wait"}, "it lacks kept/files")
 	wants(t, flat(b.says(t, "backup", "list")), "iB complete", "iB incomplete", "thawed after backup-max-pause (1ms)", "peer volume migrate")
 	b.alerts(t, "Volume kept/files: the backup failed")
-	b.fails(t, b.check(), "kept/files: a restore takes its data from", "older than the cluster backup", "--allow-inconsistent")
+	b.fails(t, b.check(), "kept/files: a restore takes its data from", "older than the cluster backup", "--allow inconsistent")
 	b.says(t, "set", "backup-max-pause", "1m")
 }
 
@@ -299,7 +299,7 @@ func (b localBackups) deletedClaim(t *testing.T) {
 
 // lostHost moves volumes to a node of another name: https://github.com/velero-io/velero/issues/6384 and 3822.
 func (b localBackups) lostHost(t *testing.T) {
-	restore := []string{"volume", "restore", "--node", "shop", b.dir, "--key-file", b.key, "--yes"}
+	restore := []string{"backup", "restore-volume", "--node", "shop", b.dir, "--key-file", b.key, "--yes"}
 	why := func(args ...string) string {
 		out, _ := b.Peers[0].Command(t.Context(), append([]string{"why", "-n", filesNamespace}, args...)...) // a problem makes it fail
 		return flat(out)

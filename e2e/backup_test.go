@@ -99,7 +99,7 @@ func (s *survival) ownBackup(t *testing.T, c *cluster) {
 		}
 		return out
 	}
-	public := strings.TrimSpace(command("backups", "key", s.key))
+	public := strings.TrimSpace(command("backup", "key", s.key))
 	if _, err := peer.Command(t.Context(), "set", "backup-to", s.own); err == nil || !strings.Contains(err.Error(), "peer backup key") {
 		t.Errorf("backups without a key: %v", err)
 	}
@@ -113,13 +113,13 @@ func (s *survival) ownBackup(t *testing.T, c *cluster) {
 	command("set", "backup-schedule", "720h") // there is to be one, whatever time it is
 	command("set", "backup-to", s.own)
 	polling.Until(t, often, soon, "a backup is made", func(context.Context) error {
-		if out := command("backups"); !strings.Contains(flat(out), "iB complete") {
+		if out := command("backup", "list"); !strings.Contains(flat(out), "iB complete") {
 			return fmt.Errorf("there is none: %s", out)
 		}
 		return nil
 	})
 	wants(t, command("status"), "Backups to "+s.own+": last ")
-	wants(t, command("restore", "--check", "--key-file", s.key, s.own), "in 11 shards", "Deployment ", "Secret ", "Node ", "can be restored")
+	wants(t, command("backup", "check", "--key-file", s.key, s.own), "in 11 shards", "Deployment ", "Secret ", "Node ", "can be restored")
 }
 
 func (s *survival) badBackups(t *testing.T, c *cluster) {
@@ -140,12 +140,12 @@ func (s *survival) badBackups(t *testing.T, c *cluster) {
 		"not a backup": {[]byte("something else altogether"), nil, "not a backup"},
 		"a locked":     {nil, []string{s.locked}, "passphrase"},
 		"our own":      {nil, []string{s.own}, "--key-file"},
-		"a rehearsed":  {whole[:len(whole)-9], []string{"--check"}, "truncated"},
+		"a rehearsed":  {whole[:len(whole)-9], []string{"--dry-run"}, "truncated"},
 		"not empty":    {whole, []string{"--data-dir", c.Peers[0].Dir}, "already"},
-		"no name":      {whole, []string{"--name", "not_a_name"}, "name"},
+		"no name":      {whole, []string{"--node-name", "not_a_name"}, "name"},
 		"of nothing":   {nil, []string{filepath.Join(c.Dir, "nowhere")}, "no such file"},
 	} {
-		args := []string{"restore", "--data-dir", folder, "--name", "peer-1"}
+		args := []string{"backup", "restore-cluster", "--this-host", "--data-dir", folder, "--node-name", "peer-1"}
 		if test.content != nil {
 			bad := filepath.Join(c.Dir, "bad")
 			if err := os.WriteFile(bad, test.content, 0o600); err != nil {
@@ -181,15 +181,15 @@ func (s *survival) restored(t *testing.T, c *cluster) {
 		}
 	}
 	second.Name = "newcomer"
-	out, err := first.Command(t.Context(), "restore", "--name", first.Name, "--key-file", s.key, s.own)
+	out, err := first.Command(t.Context(), "backup", "restore-cluster", "--this-host", "--node-name", first.Name, "--key-file", s.key, s.own)
 	if err != nil {
 		t.Fatal(err)
 	}
 	wants(t, out, "restoring shard 0", "in 11 shards", "restored cluster", "peer join")
-	if out, err := first.Command(t.Context(), "restore", "--check", "--passphrase-file", s.passphrase, s.locked); err != nil || !strings.Contains(out, "can be restored") {
+	if out, err := first.Command(t.Context(), "backup", "check", "--passphrase-file", s.passphrase, s.locked); err != nil || !strings.Contains(out, "can be restored") {
 		t.Errorf("a rehearsal with a passphrase: %v: %s", err, out)
 	}
-	if _, err := first.Command(t.Context(), "restore", "--name", first.Name, s.file); err == nil || !strings.Contains(err.Error(), "belongs to cluster") {
+	if _, err := first.Command(t.Context(), "backup", "restore-cluster", "--this-host", "--node-name", first.Name, s.file); err == nil || !strings.Contains(err.Error(), "belongs to cluster") {
 		t.Errorf("a second restore: %v", err)
 	}
 	if err := first.Boot(t.Context()); err != nil {

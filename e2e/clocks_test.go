@@ -30,7 +30,7 @@ func TestClocks(t *testing.T) {
 		awaitShards(t, peer, 3, 0)
 	}
 	// The others have to notice at once that a process has died, or they would wait for the one that starts with a wrong clock.
-	if _, err := c.Peers[0].Command(t.Context(), "set", "away-limit", "off"); err != nil {
+	if _, err := c.Peers[0].Command(t.Context(), "set", "restart-grace-period", "off"); err != nil {
 		t.Fatal(err)
 	}
 	for _, ns := range clockNamespaces {

@@ -598,7 +598,7 @@ func alertsAreTold(t *testing.T, c *console) {
 			}
 		}
 	}
-	wants(t, c.peer(t, "alerts", "--grafana"), `"title": "Problems"`)
+	wants(t, c.peer(t, "alerts", "dashboard"), `"title": "Problems"`)
 }
 
 func drainIsForeseen(t *testing.T, c *console) {
@@ -723,7 +723,7 @@ func pastIsKept(t *testing.T, c *console) {
 			c.page.shows(t, "Stale data: quorum is lost", "via "+left[1].Name, "relay")
 			c.page.accessible(t, "stale")
 		}
-		must(t, peer.Start("--history-bytes", "4MiB"))
+		must(t, peer.Start("--watch-history-bytes", "4MiB"))
 	}
 	client, err := c.ClientOf(slices.Index(c.Peers, left[0]))
 	if err != nil {

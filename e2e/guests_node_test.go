@@ -282,7 +282,7 @@ func (b *branchLab) leave(t *testing.T) {
 	_, err = b.guest.Command(t.Context(), "leave")
 	must(t, err)
 	_, err = b.hidden.Command(t.Context(), "leave")
-	wants(t, fmt.Sprint(err), "is only on "+b.hidden.Name, "nothing was changed", "--lose-data")
-	_, err = b.hidden.Command(t.Context(), "leave", "--lose-data")
+	wants(t, fmt.Sprint(err), "is only on "+b.hidden.Name, "nothing was changed", "--allow data-loss")
+	_, err = b.hidden.Command(t.Context(), "leave", "--allow", "data-loss")
 	must(t, err)
 }

@@ -63,8 +63,8 @@ func TestPackages(t *testing.T) {
 	wants(t, m.does(t, rpm+"-e shoal"), "the data stay in /var/lib/shoal")
 	m.still(t)
 
-	wants(t, m.does(t, "dpkg -P shoal"), "only peer of its cluster", "/var/lib/shoal/peer uninstall --lose-data")
-	wants(t, m.does(t, "/var/lib/shoal/peer uninstall --lose-data --yes"), "Nothing of Shoal is left on this host.")
+	wants(t, m.does(t, "dpkg -P shoal"), "only peer of its cluster", "/var/lib/shoal/peer uninstall --allow data-loss")
+	wants(t, m.does(t, "/var/lib/shoal/peer uninstall --allow data-loss --yes"), "Nothing of Shoal is left on this host.")
 	m.does(t, "rm -r /tmp/* /etc/shoal") // the settings that two packages have saved for their user
 	m.clean(t)
 }
@@ -138,7 +138,7 @@ $just ldflags="-s -w -X shoal/cli.version=` + testedVersion + `" install`
 	take(t, m, tools.image, "/tmp/image.tar")
 	m.start(t, "peer join --name second --cgroup-parent "+m.peer.Cgroup)
 	m.does(t, "peer image import /tmp/image.tar && echo '"+patientPod+"' | peer apply -f - && peer wait --for=condition=Ready pod/web --timeout=60s")
-	wants(t, m.does(t, "yes | peer uninstall --lose-data"), "This deletes cluster", "/usr/local/bin/peer", "Go on?", "Nothing of Shoal is left on this host.")
+	wants(t, m.does(t, "yes | peer uninstall --allow data-loss"), "This deletes cluster", "/usr/local/bin/peer", "Go on?", "Nothing of Shoal is left on this host.")
 	m.does(t, "rm /tmp/*")
 	m.clean(t)
 }

@@ -235,7 +235,7 @@ func (r *rented) reboot(t *testing.T) {
 
 func (r *rented) uninstall(t *testing.T) {
 	for _, h := range slices.Backward(r.hosts) {
-		h.does(t, localPeer+"uninstall --yes --lose-data")
+		h.does(t, localPeer+"uninstall --yes --allow data-loss")
 		if rules := h.ruleset(t); !slices.Equal(rules, r.rules[h.name]) {
 			t.Errorf("the rules of %s have changed:\n%s", h.name, diff.Diff(r.rules[h.name], rules))
 		}

@@ -18,7 +18,7 @@ import (
 
 // recoveries each begin with a backup while the app writes. Only the rows that were acknowledged after it began may be lost.
 var recoveries = []operation{
-	{"check the backup", 1, func(l *lifecycle) { l.backUp(); l.succeeds("restore --check %s", l.backups()) }},
+	{"check the backup", 1, func(l *lifecycle) { l.backUp(); l.succeeds("backup check %s", l.backups()) }},
 	{"restore a volume", 1, (*lifecycle).restoreVolume},
 	{"lose a host, and restore its volumes", 2, (*lifecycle).loseHost},
 	{"restore the cluster", 1, (*lifecycle).restoreCluster},
@@ -69,7 +69,7 @@ func (l *lifecycle) restoreVolume() {
 	}
 	l.succeeds("scale -n %s deployment/%s --replicas 0", lifecycleApp, w.Name)
 	polling.Until(l.t, 5*often, 2*soon, "the volume is restored once its service has stopped", func(context.Context) error {
-		output, succeeded := l.command("volume restore "+lifecycleApp+"/"+w.claim+" --yes "+l.backups(), "")
+		output, succeeded := l.command("backup restore-volume "+lifecycleApp+"/"+w.claim+" --yes "+l.backups(), "")
 		if !succeeded && !strings.Contains(output, "stop them first") {
 			l.t.Fatalf("the restore failed:\n%s", output)
 		}
@@ -109,7 +109,7 @@ func (l *lifecycle) loseHost() {
 			l.succeeds("delete pv %s --wait=false --ignore-not-found", pv.Name)
 		}
 	}
-	l.succeeds("volume restore --node %s --yes %s", host.Name, l.backups())
+	l.succeeds("backup restore-volume --node %s --yes %s", host.Name, l.backups())
 	l.note("# a new host joins as %s", host.Name)
 	token := strings.TrimSpace(l.succeeds("token create --quiet"))
 	must(l.t, l.Reconnect(host))

@@ -179,7 +179,7 @@ func (l *lifecycle) restoreCluster() {
 		l.rewind(claim, saved)
 	}
 	first := l.Peers[0]
-	l.succeeds("restore --name %s %s", first.Name, l.backups())
+	l.succeeds("backup restore-cluster --this-host --node-name %s %s", first.Name, l.backups())
 	must(l.t, first.Boot(l.t.Context()))
 	for _, host := range l.Peers {
 		if host != first {
@@ -189,7 +189,7 @@ func (l *lifecycle) restoreCluster() {
 		must(l.t, err)
 	}
 	awaitStatus(l.t, first, "all shards have three voters", settledOn(9, 3))
-	l.succeeds("volume restore --all --yes --wait 2m %s", l.backups())
+	l.succeeds("backup restore-volume --all --yes --wait 2m %s", l.backups())
 	if l.password != "" {
 		wants(l.t, l.succeeds("env list"), "PASSWORD")
 	}

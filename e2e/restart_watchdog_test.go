@@ -45,7 +45,7 @@ func TestOnlyThePeerDies(t *testing.T) {
 	free := processesOnNode(t, c, ns, "app=web", victim.Name)
 
 	awayLosesNothing(t, c, victim, ns)
-	if _, err := c.Peers[0].Command(t.Context(), "set", "away-limit", "off"); err != nil {
+	if _, err := c.Peers[0].Command(t.Context(), "set", "restart-grace-period", "off"); err != nil {
 		t.Fatal(err)
 	}
 	if err := victim.KillProcess(); err != nil {

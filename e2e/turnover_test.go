@@ -213,12 +213,12 @@ func (o *turnover) backUp(t *testing.T) {
 func (o *turnover) dryRuns(t *testing.T) {
 	const web = "deployment shop/web: keeps serving"
 	const replicated = "deployment shop/replicated: PAUSES while it restarts on another node"
-	o.succeeds(t, "reboot --dry-run"+overSSH+"root@a root@b", "Reboot a:", "Reboot b:", web, replicated,
+	o.succeeds(t, "node reboot --dry-run"+overSSH+"root@a root@b", "Reboot a:", "Reboot b:", web, replicated,
 		"deployment shop/local: PAUSES until the host is back: the data of shop/local is only on this node")
 	o.succeeds(t, "node replace --dry-run"+overSSH+"root@a root@x", web, replicated,
 		"deployment shop/local: PAUSES while claim shop/local moves to x", "no host was changed")
-	o.fails(t, "setup --remove"+overSSH+"root@a", "claim shop/local moves to b", "use --yes")
-	o.fails(t, "reboot --yes"+overSSH+"root@a root@x", "x: it belongs to no cluster", "No host was changed")
+	o.fails(t, "node remove"+overSSH+"root@a", "claim shop/local moves to b", "use --yes")
+	o.fails(t, "node reboot --yes"+overSSH+"root@a root@x", "x: it belongs to no cluster", "No host was changed")
 	o.host("x").does(t, "test ! -e /usr/local/bin/peer")
 	o.cordonedAre(t, "")
 }
@@ -227,7 +227,7 @@ func (o *turnover) dryRuns(t *testing.T) {
 // (https://github.com/NVIDIA/NVSentinel/issues/121).
 func (o *turnover) budget(t *testing.T) {
 	o.does(t, "create pdb local -n shop --selector compose.shoal.io/service=local --min-available 1")
-	out, err := o.operate(t, "reboot --yes --timeout 8s"+overSSH+"root@a root@b", "")
+	out, err := o.operate(t, "node reboot --yes --timeout 8s"+overSSH+"root@a root@b", "")
 	if err == nil || len(o.boots) > 0 {
 		t.Fatalf("hosts were rebooted: %v, %v", o.boots, err)
 	}
@@ -275,8 +275,8 @@ func (o *turnover) replace(t *testing.T) {
 		o.host(pair[0]).does(t, "! systemctl is-enabled peer")
 		o.users.awaitRows(t)
 	}
-	o.succeeds(t, "setup --replace"+overSSH+"root@a root@x", "Host a has left the cluster")
-	o.host("a").does(t, localPeer+"uninstall --yes") // the copy that keep-deleted has left there needs no --lose-data
+	o.succeeds(t, "node replace"+overSSH+"root@a root@x", "Host a has left the cluster")
+	o.host("a").does(t, localPeer+"uninstall --yes") // the copy that keep-deleted has left there needs no --allow data-loss
 	for _, h := range o.hosts[:3] {
 		h.cutPower(t)
 	}
@@ -342,7 +342,7 @@ func (o *turnover) restore(t *testing.T) {
 	y.write(t, "/root/backup.key", read(t, filepath.Join(o.home, "backup.key")))
 	o.does(t, "stop local replicated")
 	for service := range o.backedUp {
-		y.does(t, localPeer+"volume restore shop/"+service+" /mnt/backups --key-file /root/backup.key --yes")
+		y.does(t, localPeer+"backup restore-volume shop/"+service+" /mnt/backups --key-file /root/backup.key --yes")
 	}
 	o.does(t, "start local replicated")
 	o.isRewoundTo(t, o.backedUp)

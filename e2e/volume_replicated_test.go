@@ -251,7 +251,7 @@ func (r replicating) summons(t *testing.T) {
 func (r replicating) backups(t *testing.T) {
 	place, key := filepath.Join(r.Dir, "backups"), filepath.Join(r.Dir, "key")
 	must(t, os.Mkdir(place, 0o700))
-	r.says(t, "set", "backup-key", strings.TrimSpace(r.says(t, "backups", "key", key)))
+	r.says(t, "set", "backup-key", strings.TrimSpace(r.says(t, "backup", "key", key)))
 	r.apply(t, shelf, holder("first", ""))
 	r.in(t, shelf, "first", "head -c 30000000 /dev/urandom >/data/large; md5sum /data/large >/data/sum")
 	r.kubectl(t, "-n", shelf, "delete", "pod", "first")
@@ -274,16 +274,16 @@ func (r replicating) backups(t *testing.T) {
 	}
 	r.says(t, "set", "backup-schedule", "720h") // the default would add a backup to a test that runs at 03:00 UTC
 	r.says(t, "set", "backup-to", place)
-	r.says(t, "backups", "make")
+	r.says(t, "backup", "create")
 	whole := await("whole")
 	r.apply(t, shelf, holder("first", ""))
 	r.in(t, shelf, "first", "echo second >/data/moment")
-	r.says(t, "backups", "make")
+	r.says(t, "backup", "create")
 	if changes := await("changes"); whole < 30e6 || changes > whole/4 {
 		t.Errorf("the whole has %d bytes, its changes %d", whole, changes)
 	}
 	r.in(t, shelf, "first", "rm /data/large /data/moment; sync")
-	restore := []string{"volume", "restore", shelf + "/first", place, "--key-file", key}
+	restore := []string{"backup", "restore-volume", shelf + "/first", place, "--key-file", key}
 	wants(t, r.says(t, restore...), ".changes", "Nothing was changed")
 	if _, err := r.Peers[0].Command(t.Context(), append(restore, "--yes")...); err == nil || !strings.Contains(err.Error(), "stop them first") {
 		t.Errorf("a restore under a pod: %v", err)
@@ -372,7 +372,7 @@ func (r replicating) restored(t *testing.T) {
 			os.Mkdir(peer.Dir, 0o700), os.Rename(aside, filepath.Join(peer.Dir, "copies"))))
 	}
 	first := r.Peers[2]
-	_, err := first.Command(t.Context(), "restore", "--name", first.Name, file)
+	_, err := first.Command(t.Context(), "backup", "restore-cluster", "--this-host", "--node-name", first.Name, file)
 	must(t, errors.Join(err, first.Boot(t.Context())))
 	r.volumeIs(t, claim, "Unsure", "peer-1", "peer-2")
 	wants(t, r.says(t, "volume", "accept", claim), "What only the others have is lost", "Nothing was changed")

@@ -233,16 +233,14 @@ func TestNodeNamesTheOtherClusterOfKubeconfig(t *testing.T) {
 	}
 }
 
-// A node of version 0.6 knows only --lose-data.
-func TestAllowSendsTheReleasedFlag(t *testing.T) {
+func TestAllowReachesTheNode(t *testing.T) {
 	useVolumes(t, false)
 	ran := saveLogin(t)
 	for line, want := range map[string]string{
-		"leave --allow data-loss -y":  "leave --lose-data -y",
-		"uninstall --allow=data-loss": "uninstall --lose-data",
-		"uninstall --lose-data":       "uninstall --lose-data",
+		"leave --allow data-loss -y":  "leave --allow data-loss -y",
+		"uninstall --allow=data-loss": "uninstall --allow=data-loss",
+		"uninstall --lose-data":       "",
 		"leave --allow everything":    "leave --allow everything",
-		"leave --allow=":              "",
 	} {
 		_, _, err := runWithSecret(t, line+" --host root@a")
 		if got := ran(); got != want {

@@ -25,15 +25,10 @@ type alertsCommand struct {
 }
 
 // alertsDefaultCommand is `peer alerts` without a subcommand.
-type alertsDefaultCommand struct {
-	Grafana bool `help:"Same as: peer alerts dashboard."`
-}
+type alertsDefaultCommand struct{}
 
-// Run lists the problems on a terminal. Redirected output stays what it was in 0.2, the rules, because scripts depend on that.
-func (c alertsDefaultCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
-	if c.Grafana {
-		return alertsDashboardCommand{}.Run(std)
-	}
+// Run lists the problems on a terminal. It prints the rules if the output is redirected, as the manual promises to scripts.
+func (alertsDefaultCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
 	if stdio.IsTerminal(std.Out) {
 		return (&alertsListCommand{}).Run(ctx, source, std)
 	}

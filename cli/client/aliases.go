@@ -7,7 +7,7 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// A renamed flag keeps its released name through kong's `aliases` tag, on the command line and in the configuration file.
+// A flag gets a second name through kong's `aliases` tag. A renamed flag gets none, but an entry in package renamed.
 
 // IsLongName reports whether word is --NAME for the flag's name or one of its aliases.
 func IsLongName(flag *kong.Flag, word string) bool {

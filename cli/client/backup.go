@@ -45,7 +45,7 @@ func checkFileName(name string) error {
 	return nil
 }
 
-// backupFileCommand is `peer backup` without a subcommand. With a file it is the released form of `peer backup create FILE`.
+// backupFileCommand is `peer backup` without a subcommand. With a file it is short for `peer backup create FILE`.
 type backupFileCommand struct{ backupCreateCommand }
 
 // Run lists the backups, or writes one to the file.

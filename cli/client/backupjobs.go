@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -29,28 +28,23 @@ type backupReading struct {
 	connect.Flags
 }
 
-// readsHere reports whether this process reads the backup. It does so only if it can, and if it needs no peer to find the location.
-func (r *backupReading) readsHere(action adminapi.BackupAction, source *connect.Source) bool {
-	canRead := source.DataDir != "" && r.Location != "" && r.Flags == connect.Flags{}
-	if !canRead || action != adminapi.RestoreVolume {
-		return canRead
+// decoder returns nil unless this process reads the backup. It does so only if it can, and if it needs no peer to find the location.
+func (r *backupReading) decoder(root Root) BackupDecoder {
+	if r.Location == "" || r.Flags != (connect.Flags{}) {
+		return nil
 	}
-	peer, err := admin(r.Flags, source)
-	return err == nil && !peer.IsRemote() // only the admin socket takes the restored data
+	decoder, _ := root.(BackupDecoder)
+	return decoder
 }
 
-// run does a job in this process, or on a peer. own are further flags for the first case.
-func (r *backupReading) run(ctx context.Context, job adminapi.BackupJob, program *Program, source *connect.Source, std stdio.Streams,
-	own ...string) error {
+func (r *backupReading) location() BackupLocation {
+	return BackupLocation{Location: r.Location, KeyFile: r.KeyFile}
+}
+
+// askPeer has a peer do a job.
+func (r *backupReading) askPeer(ctx context.Context, job adminapi.BackupJob, source *connect.Source, std stdio.Streams) error {
 	job.Location = r.Location
 	maps.DeleteFunc(job.Flags, func(_, value string) bool { return value == "" })
-	if r.readsHere(job.Action, source) {
-		args, err := job.Args(slices.Concat(own, []string{"--key-file=" + r.KeyFile}, dataDirFlag(source))...)
-		if err != nil {
-			return err
-		}
-		return program.Run(ctx, args, std)
-	}
 	peer, err := admin(r.Flags, source)
 	switch {
 	case err != nil && job.Action != adminapi.RestoreVolume:
@@ -122,42 +116,36 @@ type backupCheckCommand struct {
 }
 
 // Run fails unless the backup can be restored.
-func (c *backupCheckCommand) Run(ctx context.Context, program *Program, source *connect.Source, std stdio.Streams) error {
-	job := adminapi.BackupJob{Action: adminapi.CheckBackup, Flags: map[string]string{"at": c.At}}
-	if c.PassphraseFile != "" && !c.readsHere(job.Action, source) {
+func (c *backupCheckCommand) Run(ctx context.Context, root Root, source *connect.Source, std stdio.Streams) error {
+	if decoder := c.decoder(root); decoder != nil {
+		return decoder.CheckBackup(ctx, ClusterBackup{BackupLocation: c.location(), PassphraseFlags: c.PassphraseFlags, At: c.At}, std)
+	}
+	if c.PassphraseFile != "" {
 		return errors.New("only a node's binary reads a backup file with a passphrase: run it with the file as the location")
 	}
-	return c.run(ctx, job, program, source, std, "--passphrase-file="+c.PassphraseFile)
+	return c.askPeer(ctx, adminapi.BackupJob{Action: adminapi.CheckBackup, Flags: map[string]string{"at": c.At}}, source, std)
 }
 
 type backupVolumesCommand struct {
 	backupReading
-	Of     string `help:"List only the backups of a claim (NAMESPACE/CLAIM) or of a volume." placeholder:"NAME"`
-	Output string `short:"o" help:"Output format: text or json." enum:"text,json" default:"text"`
-	Type   string `help:"local, replicated or all. Default: all, but replicated with -o json." enum:",local,replicated,all" default:""`
+	VolumeListFlags
 }
 
 // Run lists the backups of each claim.
-func (c *backupVolumesCommand) Run(ctx context.Context, program *Program, source *connect.Source, std stdio.Streams) error {
+func (c *backupVolumesCommand) Run(ctx context.Context, root Root, source *connect.Source, std stdio.Streams) error {
+	if decoder := c.decoder(root); decoder != nil {
+		return decoder.ListVolumeBackups(ctx, VolumeListing{BackupLocation: c.location(), VolumeListFlags: c.VolumeListFlags}, std)
+	}
 	flags := map[string]string{"of": c.Of, "output": c.Output, "type": c.Type}
-	return c.run(ctx, adminapi.BackupJob{Action: adminapi.ListVolumes, Flags: flags}, program, source, std)
+	return c.askPeer(ctx, adminapi.BackupJob{Action: adminapi.ListVolumes, Flags: flags}, source, std)
 }
 
 type restoreVolumeCommand struct {
 	Claim string `arg:"" optional:"" help:"NAMESPACE/CLAIM, a volume, or a path that the Compose project mounts. Left out with --all and --node."`
 	backupReading
-	All   bool   `help:"Restore all volumes and images whose data the cluster lacks. Existing data is never replaced."`
-	Node  string `help:"Restore the volumes whose data was lost with this node." placeholder:"NAME"`
-	To    string `help:"Node for a local volume that has none. Default: its former node, else the peer that is asked." placeholder:"NODE"`
-	Of    string `help:"Use the backups of another claim (NAMESPACE/CLAIM) or volume." placeholder:"NAME"`
-	At    string `help:"Use the last backup at or before this time, such as 2h or 2026-12-24T18:00. Default: the newest." placeholder:"TIME"`
-	Class string `help:"Storage class of a claim that is created. Default: the one that was backed up." placeholder:"NAME"`
-
-	Stage             load.Stage     `placeholder:"NAME" help:"With a path: a stage of the project."`
-	Preview           up.PreviewFlag `placeholder:"NAME" help:"With a path: a preview of the project."`
-	Allow             []string       `enum:"inconsistent" placeholder:"RISK" help:"inconsistent: use the newest copy of a volume, even if its pause or another volume of its pod has failed. Alias: --allow-inconsistent."`
-	AllowInconsistent bool           `hidden:""`
-	Wait              time.Duration  `help:"With --all or --node: wait this long for all workloads to be ready." placeholder:"DURATION"`
+	VolumeRestoreFlags
+	Stage   load.Stage     `placeholder:"NAME" help:"With a path: a stage of the project."`
+	Preview up.PreviewFlag `placeholder:"NAME" help:"With a path: a preview of the project."`
 	stdio.Consent
 }
 
@@ -165,7 +153,7 @@ type restoreVolumeCommand struct {
 func (c *restoreVolumeCommand) Destroys() bool { return !c.All && !c.DryRun }
 
 // Run restores with --yes. On a terminal it checks first, and then asks.
-func (c *restoreVolumeCommand) Run(ctx context.Context, program *Program, source *connect.Source, std stdio.Streams) error {
+func (c *restoreVolumeCommand) Run(ctx context.Context, root Root, source *connect.Source, std stdio.Streams) error {
 	switch many := c.All || c.Node != ""; {
 	case c.Stage != "" && (many || !isPath(c.Claim)):
 		return errStageOfClaim
@@ -183,18 +171,31 @@ func (c *restoreVolumeCommand) Run(ctx context.Context, program *Program, source
 		}
 		c.Claim = stored.Claim
 	}
-	return ApproveRestore(ctx, std, c.Consent, func(apply bool) error {
-		flags := map[string]string{
-			"all": strconv.FormatBool(c.All), "node": c.Node, "to": c.To, "of": c.Of, "at": c.At, "class": c.Class,
-			"allow-inconsistent": strconv.FormatBool(c.AllowInconsistent || slices.Contains(c.Allow, "inconsistent")), // 0.6 lacks --allow
-			"wait":               c.Wait.String(), "yes": strconv.FormatBool(apply), "dry-run": strconv.FormatBool(!apply),
-		}
-		return c.run(ctx, adminapi.BackupJob{Action: adminapi.RestoreVolume, Claim: c.Claim, Flags: flags}, program, source, std)
-	})
+	return approveRestore(ctx, std, c.Consent, func(apply bool) error { return c.restore(ctx, apply, root, source, std) })
 }
 
-// ApproveRestore is stdio.Consent.Approve for a restore, whose plan says itself that nothing was changed.
-func ApproveRestore(ctx context.Context, std stdio.Streams, consent stdio.Consent, restore func(apply bool) error) error {
+// restore makes one run, in this process or on a peer.
+func (c *restoreVolumeCommand) restore(ctx context.Context, apply bool, root Root, source *connect.Source, std stdio.Streams) error {
+	if decoder := c.decoder(root); decoder != nil && asksOwnPeer(*source) { // only the admin socket takes the restored data
+		restore := VolumeRestore{BackupLocation: c.location(), VolumeRestoreFlags: c.VolumeRestoreFlags, Claim: c.Claim, Apply: apply}
+		return decoder.RestoreVolume(ctx, restore, std)
+	}
+	flags := map[string]string{
+		"all": strconv.FormatBool(c.All), "node": c.Node, "to": c.To, "of": c.Of, "at": c.At, "class": c.Class, "allow": strings.Join(c.Allow, ","),
+		"wait": c.Wait.String(), "yes": strconv.FormatBool(apply), "dry-run": strconv.FormatBool(!apply),
+	}
+	return c.askPeer(ctx, adminapi.BackupJob{Action: adminapi.RestoreVolume, Claim: c.Claim, Flags: flags}, source, std)
+}
+
+// asksOwnPeer reports whether admin chooses the socket if no flag names a cluster.
+func asksOwnPeer(source connect.Source) bool {
+	source.Warn = nil // the call itself warns
+	peer, err := admin(connect.Flags{}, &source)
+	return err == nil && !peer.IsRemote()
+}
+
+// approveRestore is stdio.Consent.Approve for a restore, whose plan says itself that nothing was changed.
+func approveRestore(ctx context.Context, std stdio.Streams, consent stdio.Consent, restore func(apply bool) error) error {
 	if consent.Yes || consent.DryRun || !std.Interactive() {
 		return restore(consent.Yes && !consent.DryRun)
 	}
@@ -211,6 +212,7 @@ type restoreClusterCommand struct {
 	setup.RestoreCommand
 	ThisHost bool   `help:"Restore only the objects, into this host's empty data directory, and list the remaining steps. Needs no SSH."`
 	NodeName string `help:"With --this-host: the name of the node. Default: the hostname." placeholder:"NAME"`
+	Plan     bool   `help:"With --this-host: only print what a restore over SSH needs to know about the backup, as JSON." hidden:""`
 	PassphraseFlags
 }
 
@@ -222,28 +224,24 @@ func (*restoreClusterCommand) Help() string {
 }
 
 // Run restores the cluster.
-func (c *restoreClusterCommand) Run(ctx context.Context, program *Program, source *connect.Source, std stdio.Streams) error {
+func (c *restoreClusterCommand) Run(ctx context.Context, root Root, std stdio.Streams) error {
+	decoder, onNode := root.(BackupDecoder)
+	backup := ClusterBackup{BackupLocation: BackupLocation{Location: c.Location, KeyFile: c.KeyFile}, PassphraseFlags: c.PassphraseFlags, At: c.At}
 	switch {
 	case !c.ThisHost && c.NodeName+c.PassphraseFile != "":
 		return errors.New("--node-name and --passphrase-file need --this-host")
+	case !c.ThisHost && c.Plan:
+		return errors.New("--plan needs --this-host; --dry-run shows the plan for the hosts")
 	case !c.ThisHost:
 		return c.RestoreCommand.Run(ctx, std)
 	case c.OverSSH():
 		return errors.New("--this-host takes no hosts, and no flags but --key-file, --passphrase-file, --at, --node-name and --dry-run")
-	case source.DataDir == "":
+	case !onNode:
 		return errors.New("this is the client, which runs no peer: name the hosts instead of --this-host")
+	case c.Plan:
+		return decoder.PrintRestorePlan(ctx, backup, std)
+	case c.DryRun:
+		return decoder.CheckBackup(ctx, backup, std)
 	}
-	args := []string{
-		"restore", "--key-file=" + c.KeyFile, "--passphrase-file=" + c.PassphraseFile, "--at=" + c.At, "--name=" + c.NodeName,
-		"--check=" + strconv.FormatBool(c.DryRun),
-	}
-	return program.Run(ctx, slices.Concat(args, dataDirFlag(source), []string{"--", c.Location}), std)
-}
-
-// dataDirFlag passes a data directory that the user has chosen on to another command.
-func dataDirFlag(source *connect.Source) []string {
-	if source.Choice == connect.ByDefault {
-		return nil
-	}
-	return []string{"--data-dir=" + source.DataDir}
+	return decoder.RestoreObjects(ctx, backup, c.NodeName, std)
 }

@@ -36,16 +36,16 @@ func TestClientHasAPeerReadTheBackups(t *testing.T) {
 		}
 	}
 	for line, want := range map[string]string{
-		"backup check --key-file key":                           "restore --check -- |AGE-SECRET-KEY-1X|secret\n",
-		"backup check /mnt --key-file key --at 2d":              "restore --check --at=2d -- /mnt|AGE-SECRET-KEY-1X|\n",
-		"backup list-volumes s3://backups --key-file key":       "volume backups --output=text -- s3://backups|AGE-SECRET-KEY-1X|secret\n",
-		"backup restore-volume shop/db --key-file key":          "--yes=false -- shop/db |",
-		"backup restore-volume shop/db --key-file key --yes":    "--yes=true -- shop/db |",
-		"backup restore-volume a/b --key-file key -y --dry-run": "--yes=false -- a/b |",
-		"backup restore-volume --all /mnt --key-file key -y":    "--dry-run=false --wait=0s --yes=true -- /mnt|",
-		"backup restore-volume --key-file key":                  "the claim is missing",
-		"volume backups /mnt --key-file key -o json":            "volume backups --output=json -- /mnt|",
-		"volume restore shop/db /mnt --key-file key --yes":      "--yes=true -- shop/db /mnt|",
+		"backup check --key-file key":                             "backup check -- |AGE-SECRET-KEY-1X|secret\n",
+		"backup check /mnt --key-file key --at 2d":                "backup check --at=2d -- /mnt|AGE-SECRET-KEY-1X|\n",
+		"backup list-volumes s3://backups --key-file key":         "backup list-volumes --output=text -- s3://backups|AGE-SECRET-KEY-1X|secret\n",
+		"backup restore-volume shop/db --key-file key":            "--yes=false -- shop/db |",
+		"backup restore-volume shop/db --key-file key --yes":      "--yes=true -- shop/db |",
+		"backup restore-volume a/b --key-file key -y --dry-run":   "--yes=false -- a/b |",
+		"backup restore-volume --all /mnt --key-file key -y":      "--dry-run=false --wait=0s --yes=true -- /mnt|",
+		"backup restore-volume --key-file key":                    "the claim is missing",
+		"backup list-volumes /mnt --key-file key -o json":         "backup list-volumes --output=json -- /mnt|",
+		"backup restore-volume shop/db /mnt --key-file key --yes": "--yes=true -- shop/db /mnt|",
 		"backup check":                               "--key-file is missing",
 		"backup check --key-file public":             "holds no secret key",
 		"backup check backups --key-file key":        "an absolute path on the nodes",
@@ -53,8 +53,7 @@ func TestClientHasAPeerReadTheBackups(t *testing.T) {
 		"backup restore-cluster backups root@a":      `location: "backups" is not an absolute path`,
 		"backup --help":                              "restore-cluster",
 
-		"backup restore-volume a/b --key-file key --allow inconsistent": "--allow-inconsistent=true",
-		"backup restore-volume a/b --key-file key --allow-inconsistent": "--allow-inconsistent=true",
+		"backup restore-volume a/b --key-file key --allow inconsistent": "--allow=inconsistent",
 	} {
 		if out, err := runClient(t, strings.Fields(line)...); !strings.Contains(fmt.Sprint(out, err), want) {
 			t.Errorf("peer %s: %v\n%s", line, err, out)

@@ -21,13 +21,6 @@ import (
 	"shoal/peer/wire/backupplan"
 )
 
-// backupsCommand is `peer backups`, the released and now hidden name of the subcommands of `peer backup`.
-type backupsCommand struct {
-	List backupListCommand   `cmd:"" default:"withargs" hidden:"" help:"Alias of 'peer backup list'."`
-	Make backupCreateCommand `cmd:"" aliases:"create" hidden:"" help:"Alias of 'peer backup create'."`
-	Key  backupKeyCommand    `cmd:"" hidden:"" help:"Alias of 'peer backup key'."`
-}
-
 type backupListCommand struct {
 	Place  string `arg:"" optional:"" name:"location" help:"A directory or bucket to list instead. Needs no cluster."`
 	Output string `short:"o" help:"text or json." enum:"text,json" default:"text"`

@@ -99,7 +99,7 @@ func TestBackupCommandsUseTheAPI(t *testing.T) {
 		{"backup --context anna", "", "system:masters"},
 		{"backup create", "created", ""},
 		{"backup list", "first.backup", ""},
-		{"backups list -o json", "first.backup", ""},
+		{"backup list -o json", "first.backup", ""},
 		{"backup create whole.backup", "whole.backup: ", ""},
 		{"backup restore-volume ./data", "", "find the claim of the path ./data"},
 		{"backup create half.backup --passphrase-file fail.txt", "", "no backup was made: a shard has no quorum"},

@@ -18,7 +18,6 @@ import (
 type Commands struct {
 	Setup    setup.Command       `cmd:"" help:"Install Shoal on hosts over SSH, and make them a cluster."`
 	Node     setup.NodeCommands  `cmd:"" help:"Add, remove, replace and reboot nodes, over SSH."`
-	Reboot   setup.RebootCommand `cmd:"" hidden:"" help:"Alias of 'peer node reboot'."`
 	Up       up.Command          `cmd:"" help:"Deploy a Compose project or manifests as one release, which rolls back if it fails."`
 	Down     up.DownCommand      `cmd:"" help:"Remove what peer up deployed, and keep the volumes."`
 	Env      up.EnvCommands      `cmd:"" help:"Store the variables of a Compose project in the cluster."`
@@ -42,7 +41,6 @@ type Commands struct {
 	Access   access.Commands     `cmd:"" help:"Give people and pipelines access to projects, list it, and remove it."`
 	Alerts   alertsCommand       `cmd:"" help:"List and silence alerts, or print them as rules for Prometheus."`
 	Backup   backupCommand       `cmd:"" help:"Create, list, check and restore backups of the cluster and its volumes."`
-	Backups  backupsCommand      `cmd:"" hidden:"" help:"Alias of 'peer backup'."`
 	Licenses licensesCommand     `cmd:"" help:"Print the licenses and notices of the third-party software in this binary."`
 	Help     helpCommand         `cmd:"" help:"Read or search the manual, or show the help of a command."`
 }

@@ -22,8 +22,6 @@ import (
 const (
 	// allTopics is the argument that lists the manual's pages.
 	allTopics = manual.ContentsTopic
-	// aliasHelp begins the help of a command's former name.
-	aliasHelp = "Alias of "
 	// widestText keeps the manual's lines readable on a wide terminal.
 	widestText = 100
 	// mostMatches is how many sections a search prints.
@@ -54,9 +52,6 @@ func (h *helpCommand) Run(ctx context.Context, program *Program, parsed *kong.Co
 		return err
 	}
 	command := subcommand(parsed.Model.Node, words[0])
-	if command != nil && strings.HasPrefix(command.Help, aliasHelp) { // the manual has the present name
-		command = nil
-	}
 	switch {
 	case excerpt == nil && !isCommandPath(program.pages(), command, words):
 		found, err := search(std.Out, program.pages(), words)

@@ -17,6 +17,7 @@ import (
 	"shoal/cli/client/setup"
 	"shoal/cli/client/stdio"
 	"shoal/internal/manual"
+	"shoal/internal/renamed"
 )
 
 // nodeChoice says on which node the client runs a command of a node's binary.
@@ -50,9 +51,6 @@ type hostCommand struct {
 func (h *hostCommand) Run(ctx context.Context, program *Program, parsed *kong.Context, source *connect.Source, std stdio.Streams) error {
 	name := strings.TrimPrefix(parsed.Selected().FullPath(), "peer ")
 	if slices.Contains(h.Args, "--help") || slices.Contains(h.Args, "-h") {
-		if help := parsed.Selected().Help; strings.HasPrefix(help, aliasHelp) { // the reference has no section for it
-			fmt.Fprintln(std.Out, help)
-		}
 		return printHostHelp(std.Out, program, name, h.Args)
 	}
 	if nodeChoices[name] == notRun {
@@ -65,6 +63,10 @@ func (h *hostCommand) Run(ctx context.Context, program *Program, parsed *kong.Co
 
 // runOverSSH takes the client's own flags from the words, and passes the others on.
 func runOverSSH(ctx context.Context, name string, words []string, std stdio.Streams) error {
+	// For 0.7: the node would take a deleted flag of these commands for one that the old client has sent, and accept it.
+	if err := renamed.Check(slices.Concat([]string{name}, words)); err != nil && (name == "leave" || name == "uninstall") {
+		return err
+	}
 	args := arguments{words: words}
 	node := setup.NodeCommand{Host: args.take("--host"), Kubeconfig: args.take("--kubeconfig"), Context: args.take("--context")}
 	node.Identity = args.take("--identity", "-i")
@@ -92,12 +94,6 @@ func runOnNode(ctx context.Context, node setup.NodeCommand, name string, args ar
 	switch name {
 	case "kubeconfig":
 		return fetchKubeconfig(ctx, node, args, std)
-	case "leave", "uninstall":
-		if risk := args.take("--allow"); risk == "data-loss" {
-			path = append(path, "--lose-data") // 0.6 lacks --allow
-		} else if risk != "" {
-			path = append(path, "--allow", risk)
-		}
 	case "volume passphrase":
 		if file := args.take("--passphrase-file"); file != "" {
 			return upload(ctx, node, slices.Concat(path, []string{"--passphrase-file", "/dev/stdin"}, args.words), file, std)
@@ -207,11 +203,8 @@ func (a *arguments) take(names ...string) (value string) {
 
 // sshLineError says how to run a command that the client does not run.
 func sshLineError(source *connect.Source, name string, args []string) error {
-	switch name {
-	case "join":
+	if name == "join" {
 		return errors.New("this is the client, which runs no peer: create a cluster with `peer setup`, or add a host with `peer node add`")
-	case "restore":
-		return errors.New("from the client, check a backup with `peer backup check`, and restore a cluster with `peer backup restore-cluster`")
 	}
 	line := connect.Login{Target: "NODE", Sudo: true, Binary: "peer"}
 	if loader, _, err := (connect.Flags{}).Load(source); err == nil {

@@ -16,6 +16,7 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/cli/client/up"
 	"shoal/internal/moment"
+	"shoal/internal/renamed"
 	"shoal/peer/wire/setting"
 )
 
@@ -143,6 +144,9 @@ func usageError(err error, words []string) error {
 	if !errors.As(err, &parse) {
 		return err
 	}
+	if err := renamed.Check(withoutDataDir(words)); err != nil {
+		return err
+	}
 	if ours, rest := lookUp(synonyms, words); ours != "" {
 		return fmt.Errorf("unknown command %q: did you mean `peer %s`? (see `peer --help`)", strings.Join(words[:len(words)-len(rest)], " "), ours)
 	}
@@ -152,6 +156,11 @@ func usageError(err error, words []string) error {
 		name = strings.ReplaceAll(name, "peer peer", "peer")
 	}
 	return fmt.Errorf("%w (see `%s --help`)", err, name)
+}
+
+// withoutDataDir removes the one flag that Dispatch leaves before the command. PlainWords has joined it with its value.
+func withoutDataDir(words []string) []string {
+	return slices.DeleteFunc(slices.Clone(words), func(word string) bool { return strings.HasPrefix(word, "--data-dir=") })
 }
 
 // Dispatch rewrites a non-empty command line so that the command's name comes first, and tells our set and diff from kubectl's.

@@ -9,6 +9,7 @@ import (
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
+	"shoal/internal/renamed"
 	"shoal/peer/wire/adminapi"
 	"shoal/peer/wire/setting"
 )
@@ -27,6 +28,9 @@ func (s *setCommand) Run(ctx context.Context, source *connect.Source, std stdio.
 			return fmt.Errorf("one setting at a time: peer set %s %s", name, value)
 		}
 		s.Name, s.Value = name, &value
+	}
+	if err := renamed.Check([]string{"set", strings.ToLower(s.Name)}); err != nil {
+		return err
 	}
 	if s.Value != nil && *s.Value == "" {
 		return fmt.Errorf("no value for %s: an empty value, as from an unset variable, changes nothing", s.Name)
@@ -52,9 +56,8 @@ func (s *setCommand) Run(ctx context.Context, source *connect.Source, std stdio.
 
 // oneSetting finds a setting by its name.
 func oneSetting(settings []adminapi.Setting, name string) ([]adminapi.Setting, error) {
-	i := slices.IndexFunc(settings, func(s adminapi.Setting) bool { return strings.EqualFold(s.Name, setting.CurrentName(name)) })
+	i := slices.IndexFunc(settings, func(s adminapi.Setting) bool { return strings.EqualFold(s.Name, name) })
 	if i >= 0 {
-		settings[i].Name = strings.ToLower(name) // scripts look for the name that they asked for
 		return settings[i : i+1], nil
 	}
 	return nil, setting.Unknown(name)

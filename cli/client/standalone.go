@@ -17,7 +17,7 @@ type standalone struct {
 	Commands
 	Upgrade setup.UpgradeCommand `cmd:"" help:"Upgrade all nodes over SSH, one at a time; roll back a node that fails."`
 	Image   standaloneImage      `cmd:"" help:"Push images to the cluster, and remove unused ones."`
-	Volume  standaloneVolume     `cmd:"" help:"List, export, import, migrate and repair volumes."`
+	Volume  VolumeCommands       `cmd:"" help:"List, export, import, migrate and repair volumes."`
 	Version versionCommand       `cmd:"" help:"Print the version."`
 	hostCommands
 }
@@ -35,7 +35,6 @@ type hostCommands struct {
 	Firewall   hostCommand `cmd:"" passthrough:"" name:"fix-firewall" help:"Allow pod traffic in a node's firewall."`
 	Audit      hostCommand `cmd:"" passthrough:"" help:"Check a node and its cluster against the CIS Kubernetes Benchmark."`
 	Join       hostCommand `cmd:"" passthrough:"" hidden:""`
-	Restore    hostCommand `cmd:"" passthrough:"" hidden:"" help:"Alias of 'peer backup restore-cluster --this-host'."`
 	Migrate    hostCommand `cmd:"" passthrough:"" hidden:""`
 	Sim        hostCommand `cmd:"" passthrough:"" hidden:""`
 	Lab        hostCommand `cmd:"" passthrough:"" hidden:""`
@@ -46,12 +45,6 @@ type standaloneImage struct {
 	ImageCommands
 	Import hostCommand `cmd:"" passthrough:"" help:"Import the images of tarballs on one node."`
 	List   hostCommand `cmd:"" passthrough:"" help:"List the images on one node."`
-}
-
-type standaloneVolume struct {
-	VolumeCommands
-	Backups backupVolumesCommand `cmd:"" hidden:"" help:"Alias of 'peer backup list-volumes'."`
-	Restore restoreVolumeCommand `cmd:"" hidden:"" help:"Alias of 'peer backup restore-volume'."`
 }
 
 // Standalone returns the command line of the client binary.

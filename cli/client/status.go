@@ -14,9 +14,9 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/bytesize"
+	"shoal/internal/renamed"
 	"shoal/peer/wire/adminapi"
 	"shoal/peer/wire/backupplan"
-	"shoal/peer/wire/setting"
 )
 
 // diagnosisTimeout exceeds the 12 s that a peer may spend waiting for other peers, shards and gateways before it evaluates the objects.
@@ -101,7 +101,7 @@ func printStatus(out io.Writer, status *adminapi.Status, brief bool) error {
 	if len(status.Settings) > 0 {
 		fmt.Fprintf(out, "\nSettings (peer set):")
 		for _, name := range slices.Sorted(maps.Keys(status.Settings)) {
-			fmt.Fprintf(out, " %s=%s", setting.CurrentName(name), status.Settings[name])
+			fmt.Fprintf(out, " %s=%s", renamed.Setting(name), status.Settings[name])
 		}
 		fmt.Fprintln(out)
 	}

@@ -65,7 +65,7 @@ func (c *whyCommand) target(namespace string) (answer.Ref, error) {
 		return ref, nil
 	case !both:
 		ref.Name = text
-	case kind != "":
+	case kind != "" || before == "release":
 		ref.Kind, ref.Name = before, after
 	case c.Namespace != "" && before != c.Namespace: // the kind of a custom controller, such as rollout/web
 		ref.Kind, ref.Name = before, after
@@ -91,14 +91,18 @@ func (c *whyCommand) placementLine(source *connect.Source) []string {
 	return append(line, dataDirFlag(source)...)
 }
 
+// dataDirFlag passes a data directory that the user has chosen on to another command.
+func dataDirFlag(source *connect.Source) []string {
+	if source.Choice == connect.ByDefault {
+		return nil
+	}
+	return []string{"--data-dir=" + source.DataDir}
+}
+
 // otherMeaning is what to try if ref does not exist. A namespace may be named like a kind (ingress/controller-0), and a name may be a hostname.
-// For release/NAME the namespace comes first, because that was the only meaning in version 0.3.
-func (c *whyCommand) otherMeaning(ref answer.Ref, namespace string) (_ answer.Ref, ambiguous bool) {
+func (c *whyCommand) otherMeaning(ref answer.Ref) (_ answer.Ref, ambiguous bool) {
 	if strings.Contains(ref.Kind, ".") || ref.Kind == "" && strings.Contains(ref.Name, ".") {
 		return answer.Ref{Kind: answer.KindURL, Namespace: ref.Namespace, Name: c.Object}, true
-	}
-	if ref.Kind == "" && strings.HasPrefix(c.Object, "release/") {
-		return answer.Ref{Kind: "release", Namespace: cmp.Or(c.Namespace, namespace), Name: ref.Name}, true
 	}
 	return answer.Ref{Namespace: ref.Kind, Name: ref.Name}, ref.Kind != "" && ref.Kind != answer.KindURL && c.Name == ""
 }
@@ -131,10 +135,10 @@ func (c *whyCommand) Run(ctx context.Context, program *Program, source *connect.
 	if err != nil {
 		return err
 	}
-	e, err := c.explainIn(ctx, a, ref, namespaces[0], query)
+	e, err := c.explainIn(ctx, a, ref, query)
 	if err != nil && len(namespaces) > 1 {
 		other, _ := c.target(namespaces[1]) // the arguments are the same
-		if second, failed := c.explainIn(ctx, a, other, namespaces[1], query); failed == nil {
+		if second, failed := c.explainIn(ctx, a, other, query); failed == nil {
 			e, err = second, nil
 		}
 	}
@@ -184,9 +188,9 @@ func (c *whyCommand) namespaces(ctx context.Context, a *connect.Cluster, std std
 }
 
 // explainIn tries both meanings of an ambiguous argument.
-func (c *whyCommand) explainIn(ctx context.Context, a *connect.Cluster, ref answer.Ref, namespace string, query url.Values) (explanation, error) {
+func (c *whyCommand) explainIn(ctx context.Context, a *connect.Cluster, ref answer.Ref, query url.Values) (explanation, error) {
 	e, err := explain(ctx, a, ref, query)
-	if other, ambiguous := c.otherMeaning(ref, namespace); err != nil && ambiguous {
+	if other, ambiguous := c.otherMeaning(ref); err != nil && ambiguous {
 		if second, failed := explain(ctx, a, other, query); failed == nil && second.Reason != answer.ReasonNoRoute {
 			return second, nil
 		}

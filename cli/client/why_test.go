@@ -27,15 +27,15 @@ func TestWhyTarget(t *testing.T) {
 
 func TestWhyMeanings(t *testing.T) {
 	for want, c := range map[string]whyCommand{
-		" release/web, release default/web": {Object: "release/web"},
-		" release/web, release release/web": {Object: "release/web", Namespace: "release"},
+		"release default/web,  release/web": {Object: "release/web"},
+		"release release/web,  release/web": {Object: "release/web", Namespace: "release"},
 		"release shop/web,  release/web":    {Object: "release/web", Namespace: "shop"},
 		"ingress default/web,  ingress/web": {Object: "ingress/web"},
 		" release/web":                      {Object: "web", Namespace: "release"},
 	} {
 		ref, err := c.target("default")
 		got := ref.Kind + " " + ref.String()
-		if other, ambiguous := c.otherMeaning(ref, "default"); ambiguous {
+		if other, ambiguous := c.otherMeaning(ref); ambiguous {
 			got += ", " + other.Kind + " " + other.String()
 		}
 		if got != want || err != nil {

@@ -46,10 +46,10 @@ func (m *machines) purge(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !strings.Contains(said, "/var/lib/shoal/peer uninstall --lose-data") {
+	if !strings.Contains(said, "/var/lib/shoal/peer uninstall --allow data-loss") {
 		return fmt.Errorf("%s: the last data of a cluster are purged, or nobody says how to: %s", founder.name(), said)
 	}
-	if _, err := founder.run(ctx, "/var/lib/shoal/peer uninstall --lose-data --yes"); err != nil {
+	if _, err := founder.run(ctx, "/var/lib/shoal/peer uninstall --allow data-loss --yes"); err != nil {
 		return err
 	}
 	if err := founder.clean(ctx); err != nil {
@@ -65,7 +65,7 @@ func (h *host) purge(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if strings.Contains(said, "uninstall --lose-data") {
+	if strings.Contains(said, "uninstall --allow data-loss") {
 		return fmt.Errorf("%s: %s", h.name(), said)
 	}
 	return h.clean(ctx)

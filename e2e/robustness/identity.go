@@ -36,7 +36,7 @@ const (
 
 // beginSingles starts a StatefulSet with a pod for each peer.
 func beginSingles(ctx context.Context, l *lab.Lab, peers int) error {
-	_, failed := l.Peers[0].Command(ctx, "set", "away-limit", awayLimit)
+	_, failed := l.Peers[0].Command(ctx, "set", "restart-grace-period", awayLimit)
 	_, err := l.LoadWebImage(ctx)
 	if err := errors.Join(failed, err); err != nil {
 		return err

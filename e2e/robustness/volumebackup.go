@@ -17,7 +17,7 @@ func (t *trial) backupKey() string { return filepath.Join(t.Dir, "backup-key") }
 
 // startBackups takes the full backup. The one at the end is incremental, and spans all faults.
 func (t *trial) startBackups(ctx context.Context) error {
-	public, err := t.command(ctx, "backups", "key", t.backupKey())
+	public, err := t.command(ctx, "backup", "key", t.backupKey())
 	if err = errors.Join(err, os.Mkdir(t.backupDir(), 0o700)); err != nil {
 		return err
 	}
@@ -33,7 +33,7 @@ func (t *trial) startBackups(ctx context.Context) error {
 func (t *trial) backUp(ctx context.Context) error {
 	since := time.Now()
 	time.Sleep(time.Second) // backups are dated in seconds
-	if _, err := t.command(ctx, "backups", "make"); err != nil {
+	if _, err := t.command(ctx, "backup", "create"); err != nil {
 		return err
 	}
 	return until(ctx, "the volumes are backed up", func() error {
@@ -54,7 +54,7 @@ func (t *trial) restoreAndCompare(ctx context.Context, v adminapi.Volume) error 
 	if err := tool(ctx, "cp", "--sparse=always", before, original); err != nil {
 		return err
 	}
-	if _, err := t.command(ctx, "volume", "restore", v.Claim, t.backupDir(), "--key-file", t.backupKey(), "--yes"); err != nil {
+	if _, err := t.command(ctx, "backup", "restore-volume", v.Claim, t.backupDir(), "--key-file", t.backupKey(), "--yes"); err != nil {
 		return err
 	}
 	err := until(ctx, "the old replicas are replaced", func() error {

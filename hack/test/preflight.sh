@@ -15,8 +15,8 @@ if [ "${1:-}" = lab ]; then
 fi
 while [ $# -gt 0 ]; do
     case $1 in
-    --work-dir | --folder) dir=${2:-$dir} ;;
-    --work-dir=?* | --folder=?*) dir=${1#*=} ;;
+    --work-dir) dir=${2:-$dir} ;;
+    --work-dir=?*) dir=${1#*=} ;;
     esac
     shift
 done

@@ -65,5 +65,5 @@ func (e *evaluation) disruption(node *corev1.Node) *finding {
 		return nil
 	}
 	return newFinding(alerts.ObjectStuck, refOf(kindNode, node), "MaintenanceUnfinished", "has left "+join(down)+" short of pods since its maintenance").
-		explained("Further reboots and removals wait for that.", "Repair the workload, or repeat the command with --allow-outage.")
+		explained("Further reboots and removals wait for that.", "Repair the workload, or repeat the command with --allow outage.")
 }

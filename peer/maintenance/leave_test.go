@@ -133,7 +133,7 @@ func TestLeaveGivesUpLocalDataOnlyWithConsent(t *testing.T) {
 	f := newFixture(t)
 	f.addLocalClaim()
 	f.want(f.service.NodeDeletionWarnings(t.Context(), "a"), "shop/db")
-	f.want(Departure{Service: f.service}.Leave(t.Context(), f.say), "add --lose-data")
+	f.want(Departure{Service: f.service}.Leave(t.Context(), f.say), "add --allow data-loss")
 	f.want(f.state("a"), "[record node]")
 	f.must(Departure{Service: f.service, LoseData: true}.Leave(t.Context(), f.say))
 	f.want(f.state("a"), "[]")

@@ -176,9 +176,9 @@ func (r *removal) run(ctx context.Context, progress func(string), work func(cont
 func refusal(verdict departure.Verdict, err error) error {
 	switch {
 	case len(verdict.About(departure.LastReplica).With(departure.Refuse)) > 0:
-		return fmt.Errorf("%w; nothing was changed. To give the volume up, stop the peer and run `peer uninstall --lose-data`", err)
+		return fmt.Errorf("%w; nothing was changed. To give the volume up, stop the peer and run `peer uninstall --allow data-loss`", err)
 	case verdict.Err() != nil && verdict.Accept(departure.LocalClaim).Err() == nil:
-		return fmt.Errorf("%w; nothing was changed. To leave without that data, add --lose-data", err)
+		return fmt.Errorf("%w; nothing was changed. To leave without that data, add --allow data-loss", err)
 	default:
 		return fmt.Errorf("%w; nothing was changed", err)
 	}

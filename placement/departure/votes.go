@@ -13,7 +13,7 @@ func (d *check) checkVotes() {
 	}
 	if d.kind == Leave && !slices.ContainsFunc(d.Hosts, func(h Host) bool { return h.ID != d.self.ID && !h.Guest }) {
 		d.add(Quorum, Refuse, "", "%s is the cluster's only peer, so no other peer can take over its replicas "+
-			"(to delete the cluster: peer uninstall --lose-data)", d.self.Name)
+			"(to delete the cluster: peer uninstall --allow data-loss)", d.self.Name)
 		return
 	}
 	obstacle := d.obstacleToAbsence

@@ -63,7 +63,7 @@ func (r restorer) open(b *recovery.Backup) (saved objects, contents *recovery.Co
 	return saved, contents, err
 }
 
-// check is `peer restore --check`.
+// check is `peer backup check`.
 func (r restorer) check(b *recovery.Backup) error {
 	_, contents, err := r.open(b)
 	if err != nil {

@@ -225,7 +225,7 @@ func (r *backupRig) restore(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	return timed(func(ctx context.Context) error {
-		_, err := r.run(ctx, "volume restore default/files "+r.target+" --key-file "+r.key+" --yes")
+		_, err := r.run(ctx, "backup restore-volume default/files "+r.target+" --key-file "+r.key+" --yes")
 		return err
 	})(ctx)
 }

@@ -43,8 +43,8 @@ func measureHistory(ctx context.Context, s *session) ([]Row, error) {
 		if err != nil {
 			return 0
 		}
-		err = s.step(fmt.Sprintf("past-age %s: updates for %s, %d in flight", age, span, inFlight), func() error {
-			if _, err := l.Peers[0].Command(ctx, "set", "past-age", age); err != nil {
+		err = s.step(fmt.Sprintf("history-retention %s: updates for %s, %d in flight", age, span, inFlight), func() error {
+			if _, err := l.Peers[0].Command(ctx, "set", "history-retention", age); err != nil {
 				return err
 			}
 			if _, err := load.Run(ctx, inFlight, catchUp, update); err != nil {

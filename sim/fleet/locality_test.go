@@ -145,7 +145,7 @@ func (t *trial) bindReplicatedClaim(replicas ...*Machine) {
 	t.bindClaim(size, modes)
 }
 
-// reboot evacuates a host as `peer reboot` does, and calls whileDown before the host returns. It must not be a.
+// reboot evacuates a host as `peer node reboot` does, and calls whileDown before the host returns. It must not be a.
 func (t *trial) reboot(m *Machine, whileDown func()) {
 	admin := t.admin(t.a)
 	t.must(t.api(func(client kubernetes.Interface) error {

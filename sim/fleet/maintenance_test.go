@@ -91,7 +91,7 @@ func TestLeaveChecksFirst(t *testing.T) {
 		say := func(line string) { said = append(said, line) }
 		t.bindLocalVolume(t.b, "rows")
 		t.bindLocalVolume(t.c, "old")
-		t.wantError(t.admin(t.b).Leave(t.Context(), say), "claim app-0/rows is only on peer-2", "nothing was changed", "--lose-data")
+		t.wantError(t.admin(t.b).Leave(t.Context(), say), "claim app-0/rows is only on peer-2", "nothing was changed", "--allow data-loss")
 		if len(said) > 0 || t.cordoned(t.b) {
 			t.Errorf("the refused leave did something: %q", said)
 		}

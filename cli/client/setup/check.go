@@ -22,9 +22,6 @@ func (r *run) check(ctx context.Context) (*kubeconfig, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.restoring, err = r.readRestoreFlags(); err != nil {
-		return nil, err
-	}
 	if err := r.open(ctx); err != nil {
 		return nil, err
 	}

@@ -19,7 +19,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/setup/hostcheck"
@@ -27,15 +26,13 @@ import (
 	"shoal/cli/client/stdio"
 )
 
-// Command is `peer setup`. The subcommands of `peer node` and `peer backup restore-cluster` fill one in, and run it.
+// Command is `peer setup`. The subcommands of `peer node` and `peer backup restore-cluster` fill one in for their run.
 type Command struct {
 	Hosts []string `arg:"" name:"host" help:"[USER@]HOST[:PORT], or an SSH alias. The others join the first."`
 	clusterFlags
 	installFlags
 	stdio.Consent
 	SSHFlags
-	removalFlags
-	restoreFlags
 }
 
 // clusterFlags are those of the commands that create a cluster.
@@ -53,14 +50,6 @@ type installFlags struct {
 	AdvertiseSSH bool   `name:"advertise-ssh" help:"Let peers reach each other at the addresses that ssh connects to."`
 	FixFirewall  bool   `help:"Run 'peer fix-firewall' on the hosts: allow pod traffic, and let published ports bypass the firewall."`
 	NoPortCheck  bool   `help:"Do not test the ports between the hosts."`
-}
-
-// removalFlags are the released spelling of `peer node replace` and `remove`.
-type removalFlags struct {
-	Replace     bool          `hidden:""`
-	Remove      bool          `hidden:""`
-	Timeout     time.Duration `hidden:"" default:"15m" placeholder:"DURATION"`
-	AllowOutage bool          `hidden:""`
 }
 
 // SSHFlags are passed on to ssh.
@@ -81,6 +70,11 @@ func (*Command) Help() string {
 // run is one execution of the command.
 type run struct {
 	*Command
+	outageOptions
+	restoreOptions
+	// replacing says that the second host succeeds the first, which leaves.
+	replacing bool
+
 	std   stdio.Streams
 	hosts []*host
 	// helpers are further hosts, whose logins are from the kubeconfig.
@@ -89,7 +83,7 @@ type run struct {
 	member *host
 	// passwords are those for sudo, which a rebooted host needs again.
 	passwords map[remote.Target]string
-	// restoring is nil without --restore.
+	// restoring is nil unless a backup is restored.
 	restoring *restoration
 
 	printing sync.Mutex
@@ -125,12 +119,6 @@ type host struct {
 func (c *Command) Run(ctx context.Context, std stdio.Streams) error {
 	r := &run{Command: c, std: std}
 	defer r.close()
-	if err := c.checkUsage(); err != nil {
-		return r.unchanged(err)
-	}
-	if c.Replace || c.Remove {
-		return r.remove(ctx)
-	}
 	return r.setUp(ctx)
 }
 

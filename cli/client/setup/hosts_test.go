@@ -2,6 +2,7 @@ package setup
 
 import (
 	"cmp"
+	"context"
 	"crypto/ed25519"
 	"crypto/tls"
 	"crypto/x509"
@@ -137,15 +138,24 @@ func (s *site) files() string {
 }
 
 // try runs `peer setup` with a command line, and returns its output.
+// try runs a command line of `peer node` or of `restore-cluster`, in which $from names the archives. Any other line is one of `peer setup`.
 func (s *site) try(line string) (string, error) {
 	s.t.Helper()
-	var c Command
-	parser, err := kong.New(&c)
+	var root struct {
+		Setup          Command        `cmd:""`
+		Node           NodeCommands   `cmd:""`
+		RestoreCluster RestoreCommand `cmd:""`
+	}
+	if !strings.HasPrefix(line, "node ") && !strings.HasPrefix(line, "restore-cluster ") {
+		line = "setup $from " + line
+	}
+	parser, err := kong.New(&root)
 	s.must(err)
-	_, err = parser.Parse(append([]string{"--from", s.dist}, strings.Fields(line)...))
+	parsed, err := parser.Parse(strings.Fields(strings.ReplaceAll(line, "$from", "--from "+s.dist)))
 	s.must(err)
 	var out strings.Builder
-	err = c.Run(s.t.Context(), stdio.Streams{In: cmp.Or[io.Reader](s.in, strings.NewReader("")), Out: &out, Err: &out})
+	parsed.BindTo(s.t.Context(), (*context.Context)(nil))
+	err = parsed.Run(stdio.Streams{In: cmp.Or[io.Reader](s.in, strings.NewReader("")), Out: &out, Err: &out})
 	return out.String(), err
 }
 

@@ -111,14 +111,10 @@ type evacuation struct {
 
 func (r *run) evacuation(ctx context.Context, h *host, flags ...string) (evacuation, error) {
 	controller, err := r.controller(ctx, h)
-	if err == nil && r.AllowOutage {
-		var help string
-		// Version 0.5 lacks the flag, and the refusals that it overrides.
-		if help, err = controller.shell.Run(ctx, controller.peer("evacuate", "--help")); strings.Contains(help, evacuate.AllowOutageFlag) {
-			flags = append(flags, evacuate.AllowOutageFlag)
-		}
+	if r.allowOutage {
+		flags = append(flags, "--allow-outage")
 	}
-	return evacuation{host: h, controller: controller, flags: append(flags, "--timeout", r.Timeout.String())}, err
+	return evacuation{host: h, controller: controller, flags: append(flags, "--timeout", r.timeout.String())}, err
 }
 
 func (e evacuation) script(stage string) string {

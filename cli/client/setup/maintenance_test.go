@@ -55,16 +55,12 @@ func TestRemovalRefusals(t *testing.T) {
 	s := newSite(t, "a", "b", "c")
 	s.setup("root@a root@b")
 	for line, want := range map[string]string{
-		"--replace root@a":               "takes two hosts",
-		"--remove root@a root@b":         "takes one host",
-		"--remove --replace root@a":      "exclude each other",
-		"--remove root@a --guest root@c": "neither --guest nor --restore",
-		"--remove --timeout 0s root@a":   "not a positive duration",
-		"--remove --yes root@c":          "c: it belongs to no cluster",
-		"--remove --yes root@gone":       "peer help node-maintenance remove-a-failed-node",
-		"--replace --yes root@a root@a":  "same name",
-		"--remove --yes root@b":          "run `peer upgrade` first", // like version 0.4, the stand-in has no `peer evacuate`
-		"--replace --yes root@b root@c":  "run `peer upgrade` first",
+		"node remove --timeout 0s root@a":        "not a positive duration",
+		"node remove --yes root@c":               "c: it belongs to no cluster",
+		"node remove --yes root@gone":            "peer help node-maintenance remove-a-failed-node",
+		"node replace $from --yes root@a root@a": "same name",
+		"node remove --yes root@b":               "run `peer upgrade` first", // like version 0.4, the stand-in has no `peer evacuate`
+		"node replace $from --yes root@b root@c": "run `peer upgrade` first",
 	} {
 		s.refuses(line, want)
 	}

@@ -16,7 +16,7 @@ type NodeCommands struct {
 	Add     addCommand     `cmd:"" help:"Install Shoal on hosts, and join them to the cluster."`
 	Remove  removeCommand  `cmd:"" help:"Move a node's pods and local volumes to other nodes, and remove the node."`
 	Replace replaceCommand `cmd:"" help:"Replace a node with a new host, which gets its labels, taints and local volumes."`
-	Reboot  RebootCommand  `cmd:"" help:"Reboot hosts one at a time, and keep their services running where possible."`
+	Reboot  rebootCommand  `cmd:"" help:"Reboot hosts one at a time, and keep their services running where possible."`
 }
 
 // Help implements kong.HelpProvider.
@@ -26,8 +26,18 @@ func (*NodeCommands) Help() string {
 
 // outageFlags are those of the commands that move pods off a node.
 type outageFlags struct {
-	Timeout     time.Duration `help:"How long each wait for a host or a service may take." default:"15m" placeholder:"DURATION"`
-	AllowOutage bool          `hidden:""`
+	Timeout time.Duration `help:"How long each wait for a host or a service may take." default:"15m" placeholder:"DURATION"`
+}
+
+// outageOptions are those of a run that moves pods off a node.
+type outageOptions struct {
+	timeout     time.Duration
+	allowOutage bool
+}
+
+// options takes the values of --allow, whose risks differ between the commands.
+func (f outageFlags) options(allow []string) outageOptions {
+	return outageOptions{timeout: f.Timeout, allowOutage: slices.Contains(allow, "outage")}
 }
 
 type addCommand struct {
@@ -99,18 +109,16 @@ func (r *run) putMemberFirst() {
 // departureFlags are those of `peer node remove` and `replace`.
 type departureFlags struct {
 	Kubeconfig string   `help:"The kubeconfig to update. Default: kubectl's." placeholder:"FILE"`
-	Allow      []string `enum:"outage" placeholder:"RISK" help:"outage: go on although a service stays down, or a disruption budget objects. Alias: --allow-outage."`
+	Allow      []string `enum:"outage" placeholder:"RISK" help:"outage: go on although a service stays down, or a disruption budget objects."`
 	outageFlags
 	stdio.Consent
 	SSHFlags
 }
 
-func (f departureFlags) command(hosts ...string) *Command {
+func (f departureFlags) newRun(std stdio.Streams, hosts ...string) *run {
 	c := &Command{Hosts: hosts, Consent: f.Consent, SSHFlags: f.SSHFlags}
 	c.Kubeconfig = f.Kubeconfig
-	c.Timeout = f.Timeout
-	c.AllowOutage = f.AllowOutage || slices.Contains(f.Allow, "outage")
-	return c
+	return &run{Command: c, outageOptions: f.options(f.Allow), std: std}
 }
 
 type removeCommand struct {
@@ -123,9 +131,9 @@ func (*removeCommand) Help() string { return "\tpeer node remove --dry-run root@
 
 // Run empties the node, and lets it leave.
 func (c *removeCommand) Run(ctx context.Context, std stdio.Streams) error {
-	command := c.command(c.Host)
-	command.Remove = true
-	return command.Run(ctx, std)
+	r := c.newRun(std, c.Host)
+	defer r.close()
+	return r.remove(ctx)
 }
 
 type replaceCommand struct {
@@ -140,8 +148,9 @@ func (*replaceCommand) Help() string { return "\tpeer node replace root@a root@d
 
 // Run joins the new host, and then removes the old one.
 func (c *replaceCommand) Run(ctx context.Context, std stdio.Streams) error {
-	command := c.command(c.Old, c.New)
-	command.installFlags = c.installFlags
-	command.Replace = true
-	return command.Run(ctx, std)
+	r := c.newRun(std, c.Old, c.New)
+	r.installFlags = c.installFlags
+	r.replacing = true
+	defer r.close()
+	return r.remove(ctx)
 }

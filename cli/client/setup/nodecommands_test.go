@@ -1,35 +1,18 @@
 package setup
 
 import (
-	"cmp"
-	"context"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/alecthomas/kong"
-
-	"shoal/cli/client/stdio"
 )
 
-// peer runs a command line of `peer node` or of `restore-cluster`, and returns its output and its error as one text.
+// peer is try, but returns the output and the error as one text.
 func (s *site) peer(line string) string {
 	s.t.Helper()
-	var root struct {
-		Node           NodeCommands   `cmd:""`
-		RestoreCluster RestoreCommand `cmd:""`
-	}
-	parser, err := kong.New(&root)
-	s.must(err)
-	parsed, err := parser.Parse(strings.Fields(strings.ReplaceAll(line, "$from", "--from "+s.dist)))
-	s.must(err)
-	var out strings.Builder
-	parsed.BindTo(s.t.Context(), (*context.Context)(nil))
-	err = parsed.Run(stdio.Streams{In: cmp.Or[io.Reader](s.in, strings.NewReader("")), Out: &out, Err: &out})
-	return fmt.Sprintln(out.String(), err)
+	out, err := s.try(line)
+	return fmt.Sprintln(out, err)
 }
 
 func TestNodeAddJoinsTheContextsCluster(t *testing.T) {
@@ -63,34 +46,27 @@ func TestNodeAddJoinsTheContextsCluster(t *testing.T) {
 	s.wants(s.peer("node add $from --guest root@f"), "f: joining through "+s.read("e/address"))
 }
 
-// TestShownNamesDoWhatTheReleasedFlagsDo compares the last lines and the errors. The hosts' progress comes in any order.
-func TestShownNamesDoWhatTheReleasedFlagsDo(t *testing.T) {
+func TestNodeRemoveAndReplace(t *testing.T) {
 	s := newSite(t, "a", "b", "c")
 	s.setup("root@a root@b")
 	s.write("b/evacuates", "")
-	for _, test := range []struct{ shown, released, want string }{
-		{"node remove root@b", "--remove root@b", "Remove b:"},
-		{"node remove --dry-run root@b", "--remove --dry-run root@b", "Dry run: no host was changed."},
-		{"node remove --timeout 0s root@b", "--remove --timeout 0s root@b", "not a positive duration"},
-		{"node remove -y root@b", "--remove -y root@b", "b: moving its pods and volumes"},
-		{"node remove --allow-outage root@b", "--remove --allow-outage root@b", "No host was changed"},
-		{"node replace $from --dry-run root@b root@c", "--replace --dry-run root@b root@c", "Replace b with c"},
-		{"restore-cluster $from /mnt root@c --at 2d", "--restore /mnt root@c --at 2d", "c: reading the backup"},
-	} {
-		run := func(command func() string) (commands, ending string) {
-			s.write("b/commands", "")
-			out := command()
-			s.wants(out, test.want)
-			lines := strings.Split(strings.TrimSpace(out), "\n")
-			return s.read("b/commands"), lines[len(lines)-1]
-		}
-		commands, ending := run(func() string { return s.peer(test.shown) })
-		wantCommands, wantEnding := run(func() string { return fmt.Sprintln(s.try(test.released)) })
-		if commands != wantCommands || ending != wantEnding {
-			t.Errorf("peer %s ran\n%s\nand ended with %q. peer setup %s ran\n%s\nand ended with %q",
-				test.shown, commands, ending, test.released, wantCommands, wantEnding)
-		}
-	}
+	s.wants(s.peer("node remove root@b"), "Remove b:", "use --yes")
+	s.wants(s.peer("node remove --dry-run root@b"), "Dry run: no host was changed.")
+	s.wants(s.peer("node replace $from --dry-run root@b root@c"), "Replace b with c")
+	s.wants(s.peer("node remove -y root@b"), "b: moving its pods and volumes")
+}
+
+func TestRestoreAsksTheFirstHostForThePlan(t *testing.T) {
+	s := newSite(t, "a")
+	s.write("a/restore-plan", `{"cluster": "former", "backup": "last.backup"}`)
+	const line = "restore-cluster $from /mnt root@a --at 2d --dry-run"
+	s.wants(s.peer(line), "Plan: restore cluster former from last.backup.")
+	s.wants(s.read("a/commands"), " backup restore-cluster --this-host --plan --at=2d /mnt")
+
+	// For 0.7: its binary has --plan only under the former command.
+	s.write("a/former-restore", "")
+	s.wants(s.peer(line), "Plan: restore cluster former from last.backup.")
+	s.wants(s.read("a/commands"), " restore --plan --at=2d /mnt")
 }
 
 func TestNodeCommandsTakeAPipedAnswer(t *testing.T) {
@@ -113,17 +89,15 @@ func TestNodeCommandsTakeAPipedAnswer(t *testing.T) {
 	}
 }
 
-// A node of version 0.6 knows only --allow-outage.
-func TestAllowSendsTheReleasedFlag(t *testing.T) {
+func TestAllowReachesTheEvacuation(t *testing.T) {
 	s := newSite(t, "a", "b")
 	s.setup("root@a root@b")
 	s.write("b/evacuates", "")
 	s.must(os.MkdirAll(filepath.Join(s.dir, "b", filepath.Dir(bootIDPath)), 0o755))
 	s.write("b"+bootIDPath, "1")
-	s.write("b/evacuate-help", "--allow-outage")
 	for line, allows := range map[string]bool{
-		"remove": false, "remove --allow outage": true, "remove --allow-outage": true,
-		"reboot --allow ignore-inhibitors": false, "reboot --allow ignore-inhibitors,outage": true, "reboot --allow-outage --ignore-inhibitors": true,
+		"remove": false, "remove --allow outage": true,
+		"reboot --allow ignore-inhibitors": false, "reboot --allow ignore-inhibitors,outage": true,
 	} {
 		s.write("b/commands", "")
 		s.wants(s.peer("node "+line+" --dry-run root@b"), "Dry run")
@@ -133,7 +107,7 @@ func TestAllowSendsTheReleasedFlag(t *testing.T) {
 	}
 
 	s.write("b/inhibitors", strings.Repeat(`a(ssssuu) 1 "shutdown" "APT" "an upgrade" "block" 0 7`+"\n", 9))
-	for flag, want := range map[string]string{"": "an inhibitor lock", "--allow ignore-inhibitors": "moving its pods", "--ignore-inhibitors": "moving its pods"} {
+	for flag, want := range map[string]string{"": "an inhibitor lock", "--allow ignore-inhibitors": "moving its pods"} {
 		s.wants(s.peer("node reboot --yes --timeout 1ns root@b "+flag), want)
 	}
 }

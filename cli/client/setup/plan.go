@@ -68,7 +68,7 @@ func membership(h, first *host) []string {
 		problem = fmt.Sprintf("it belongs to cluster %s, and %s to cluster %s: to reuse the host, first run `peer uninstall` there",
 			h.clusterID, first.target, first.clusterID)
 	case h.clusterID != "" && h.joinedAsGuest && !h.guest:
-		problem = fmt.Sprintf("it is a guest: name it with --guest, or first run `peer set-trust %s trusted` on a full peer", h.name())
+		problem = fmt.Sprintf("it is a guest: name it with --guest, or first run `peer set-trust %s full` on a full peer", h.name())
 	case h.clusterID != "" && !h.joinedAsGuest && h.guest:
 		problem = fmt.Sprintf("it is a full peer: name it without --guest, or first run `peer set-trust %s guest` on another one", h.name())
 	case h.clusterID != "" && h.binary == "":

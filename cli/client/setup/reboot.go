@@ -17,18 +17,17 @@ import (
 	"shoal/internal/sleep"
 )
 
-// RebootCommand is `peer node reboot`.
-type RebootCommand struct {
-	Hosts            []string `arg:"" name:"host" help:"The hosts, in the order of their reboots."`
-	Allow            []string `enum:"outage,ignore-inhibitors" placeholder:"RISK" help:"outage: go on although a service stays down, or a disruption budget objects. ignore-inhibitors: reboot although a process holds an inhibitor lock. Aliases: --allow-outage, --ignore-inhibitors."`
-	IgnoreInhibitors bool     `hidden:""`
+// rebootCommand is `peer node reboot`.
+type rebootCommand struct {
+	Hosts []string `arg:"" name:"host" help:"The hosts, in the order of their reboots."`
+	Allow []string `enum:"outage,ignore-inhibitors" placeholder:"RISK" help:"outage: go on although a service stays down, or a disruption budget objects. ignore-inhibitors: reboot although a process holds an inhibitor lock."`
 	outageFlags
 	stdio.Consent
 	SSHFlags
 }
 
 // Help implements kong.HelpProvider.
-func (*RebootCommand) Help() string {
+func (*rebootCommand) Help() string {
 	return "Shows which services will pause. Then, for each host in turn: waits until the cluster can do without it, moves its pods, reboots it, " +
 		"and waits until it and its services are ready. Stops at the first host that does not return.\n\n" +
 		"\tpeer node reboot root@a root@b root@c"
@@ -66,10 +65,8 @@ type reboot struct {
 }
 
 // Run reboots the hosts.
-func (c *RebootCommand) Run(ctx context.Context, std stdio.Streams) error {
-	r := &run{Command: &Command{Hosts: c.Hosts, Consent: c.Consent, SSHFlags: c.SSHFlags}, std: std}
-	r.Timeout = c.Timeout
-	r.AllowOutage = c.AllowOutage || slices.Contains(c.Allow, "outage")
+func (c *rebootCommand) Run(ctx context.Context, std stdio.Streams) error {
+	r := &run{Command: &Command{Hosts: c.Hosts, Consent: c.Consent, SSHFlags: c.SSHFlags}, outageOptions: c.options(c.Allow), std: std}
 	defer r.close()
 	reboots, err := r.planReboots(ctx)
 	if err == nil {
@@ -79,7 +76,7 @@ func (c *RebootCommand) Run(ctx context.Context, std stdio.Streams) error {
 		return r.unchanged(err)
 	}
 	for _, b := range reboots {
-		b.ignoreInhibitors = c.IgnoreInhibitors || slices.Contains(c.Allow, "ignore-inhibitors")
+		b.ignoreInhibitors = slices.Contains(c.Allow, "ignore-inhibitors")
 		if !b.done {
 			err = r.reboot(ctx, b)
 		}
@@ -111,7 +108,7 @@ func (h *host) bootID(ctx context.Context) (string, error) {
 }
 
 func (r *run) planReboots(ctx context.Context) (reboots []*reboot, err error) {
-	if err := checkTimeout(r.Timeout); err != nil {
+	if err := checkTimeout(r.timeout); err != nil {
 		return nil, err
 	}
 	if err := r.open(ctx); err != nil {
@@ -194,7 +191,7 @@ func (b *reboot) save(ctx context.Context) error {
 // reboot returns when the host is back and its node is ready.
 func (r *run) reboot(ctx context.Context, b *reboot) error {
 	h := b.host
-	if err := r.awaitInhibitors(ctx, b, r.Timeout); err != nil {
+	if err := r.awaitInhibitors(ctx, b, r.timeout); err != nil {
 		return err
 	}
 	plan, err := b.plan(ctx) // pods have moved here since the plan was shown
@@ -223,7 +220,7 @@ func (r *run) reboot(ctx context.Context, b *reboot) error {
 
 // startReboot fails only for an inhibitor lock, or if the host refuses. The shutdown may kill the command or the connection.
 func (r *run) startReboot(ctx context.Context, b *reboot) error {
-	if err := r.awaitInhibitors(ctx, b, min(r.Timeout, lateInhibitorTimeout)); err != nil {
+	if err := r.awaitInhibitors(ctx, b, min(r.timeout, lateInhibitorTimeout)); err != nil {
 		return err
 	}
 	command := "systemctl reboot"
@@ -260,8 +257,8 @@ func (r *run) awaitBoot(ctx context.Context, b *reboot) error {
 				err = errors.New("it has not shut down")
 			}
 		}
-		if time.Since(began) > r.Timeout {
-			return fmt.Errorf("it did not return within %s: %w", r.Timeout, err)
+		if time.Since(began) > r.timeout {
+			return fmt.Errorf("it did not return within %s: %w", r.timeout, err)
 		}
 		if time.Since(told) > 30*time.Second {
 			told = time.Now()
@@ -272,7 +269,7 @@ func (r *run) awaitBoot(ctx context.Context, b *reboot) error {
 
 // awaitServices waits for the workloads that ran on the host. After a failure the record keeps them, so a repeated run waits again.
 func (r *run) awaitServices(ctx context.Context, b *reboot) error {
-	if r.AllowOutage && b.done {
+	if r.allowOutage && b.done {
 		b.record.Before = nil
 	}
 	before, err := json.Marshal(b.record.Before)
@@ -283,7 +280,7 @@ func (r *run) awaitServices(ctx context.Context, b *reboot) error {
 		return err
 	}
 	b.record.Before = nil
-	if err := b.save(ctx); err != nil || r.AllowOutage {
+	if err := b.save(ctx); err != nil || r.allowOutage {
 		return err
 	}
 	r.say(b.host, "its services are ready")

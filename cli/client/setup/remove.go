@@ -9,25 +9,6 @@ import (
 	"shoal/cli/client/setup/remote"
 )
 
-// checkUsage refuses flags that do not go together.
-func (c *Command) checkUsage() error {
-	switch {
-	case c.Replace && c.Remove:
-		return errors.New("--replace and --remove exclude each other")
-	case (c.Replace || c.Remove) && (len(c.Guest) > 0 || c.Restore != ""):
-		return errors.New("--replace and --remove take neither --guest nor --restore")
-	case c.Replace && len(c.Hosts) != 2:
-		return errors.New("--replace takes two hosts: peer node replace OLD NEW")
-	case c.Remove && len(c.Hosts) != 1:
-		return errors.New("--remove takes one host: peer node remove HOST")
-	case c.Replace || c.Remove:
-		return checkTimeout(c.Timeout)
-	case c.AllowOutage:
-		return errors.New("--allow-outage needs --replace or --remove")
-	}
-	return nil
-}
-
 // removal is the departure of the first host. In a replacement, the second host is its successor.
 type removal struct {
 	evacuation
@@ -61,7 +42,7 @@ func (r *run) remove(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w\nRun the same command again to continue", err)
 	}
-	if r.Replace {
+	if r.replacing {
 		r.awaitVoters(ctx, r.hosts[1])
 	}
 	r.print(r.std.Out, fmt.Sprintf("Host %s has left the cluster. `peer uninstall` there removes Shoal.", old.target))
@@ -69,6 +50,9 @@ func (r *run) remove(ctx context.Context) error {
 }
 
 func (r *run) planRemoval(ctx context.Context) (m removal, err error) {
+	if err := checkTimeout(r.timeout); err != nil {
+		return m, err
+	}
 	if m.kubeconfig, err = openKubeconfig(r.Kubeconfig); err != nil {
 		return m, err
 	}
@@ -80,7 +64,7 @@ func (r *run) planRemoval(ctx context.Context) (m removal, err error) {
 	old := r.hosts[0]
 	m.left = old.left && old.clusterID == ""
 	if m.left {
-		if r.Replace && r.hosts[1].clusterID == "" {
+		if r.replacing && r.hosts[1].clusterID == "" {
 			return m, old.failure(errors.New("it has already left its cluster: add the new host with `peer node add`"))
 		}
 		return m, nil
@@ -90,7 +74,7 @@ func (r *run) planRemoval(ctx context.Context) (m removal, err error) {
 	}
 	flags := []string{"--leave"}
 	heading := "Remove " + old.name() + ":"
-	if r.Replace {
+	if r.replacing {
 		if !old.servesAPI() {
 			return m, old.failure(errors.New("it is a guest or a witness: add the new host with `peer node add`, and then run `peer node remove`"))
 		}
@@ -132,7 +116,7 @@ func (r *run) checkSuccessor(ctx context.Context, k *kubeconfig) error {
 // depart joins the successor, empties the host, and lets it leave.
 func (r *run) depart(ctx context.Context, m removal) error {
 	old := m.host
-	if r.Replace {
+	if r.replacing {
 		if err := r.install(ctx); err != nil {
 			return err
 		}
@@ -144,7 +128,7 @@ func (r *run) depart(ctx context.Context, m removal) error {
 	if err := r.relay(ctx, m.controller, old, m.script("run")); err != nil {
 		return old.failure(err)
 	}
-	// The kubeconfig comes first: afterwards, a repeated --remove has no peer to ask.
+	// The kubeconfig comes first: afterwards, a repeated command has no peer to ask.
 	if old.servesAPI() {
 		if err := r.renewKubeconfig(ctx, m.kubeconfig, old); err != nil {
 			return err

@@ -31,43 +31,38 @@ type RestoreCommand struct {
 	installFlags
 	stdio.Consent
 	SSHFlags
-
-	// Version 0.5 has parsed all flags of `peer setup` here.
-	removalFlags
-	Restore string `hidden:"" placeholder:"LOCATION"`
 }
 
 // OverSSH reports whether a host is named, or a flag is set that only applies to named hosts.
 func (c *RestoreCommand) OverSSH() bool {
-	return len(c.Hosts)+len(c.Guest) > 0 || c.Name+c.Kubeconfig+c.Restore != "" || c.ReplicatedVolumes || c.Replace || c.Remove ||
+	return len(c.Hosts)+len(c.Guest) > 0 || c.Name+c.Kubeconfig != "" || c.ReplicatedVolumes ||
 		c.installFlags != installFlags{} || c.SSHFlags != SSHFlags{}
 }
 
 // Run restores the cluster onto the hosts.
 func (c *RestoreCommand) Run(ctx context.Context, std stdio.Streams) error {
 	switch {
-	case c.Restore != "":
-		return errors.New("the location is the first argument: leave --restore out")
 	case c.Location == "": // or a new, empty cluster would be created
 		return errors.New("the location is empty")
 	case len(c.Hosts) == 0:
 		return errors.New("the hosts are missing: peer backup restore-cluster LOCATION HOST..., or use --this-host")
 	}
-	command := Command{
-		Hosts: c.Hosts, clusterFlags: c.clusterFlags, installFlags: c.installFlags, Consent: c.Consent, SSHFlags: c.SSHFlags,
-		removalFlags: c.removalFlags, restoreFlags: restoreFlags{Restore: c.Location, KeyFile: c.KeyFile, At: c.At},
+	r := &run{
+		Command:        &Command{Hosts: c.Hosts, clusterFlags: c.clusterFlags, installFlags: c.installFlags, Consent: c.Consent, SSHFlags: c.SSHFlags},
+		restoreOptions: restoreOptions{location: c.Location, keyFile: c.KeyFile, at: c.At}, std: std,
 	}
-	return command.Run(ctx, std)
+	defer r.close()
+	var err error
+	if r.restoring, err = r.newRestoration(); err != nil {
+		return r.unchanged(err)
+	}
+	return r.setUp(ctx)
 }
 
-// restoreFlags are the released spelling of `peer backup restore-cluster`.
-type restoreFlags struct {
-	Restore string `hidden:"" placeholder:"LOCATION"`
-	KeyFile string `hidden:"" placeholder:"FILE"`
-	At      string `hidden:"" placeholder:"TIME"`
-}
+// restoreOptions select the backup that a run restores.
+type restoreOptions struct{ location, keyFile, at string }
 
-// restoration is the state of --restore. The first host reads the backup, because it has the binary that can.
+// restoration is the state of a restore. The first host reads the backup, because it has the binary that can.
 type restoration struct {
 	// secrets is the input of a script that begins with readSecrets.
 	secrets string
@@ -83,31 +78,25 @@ type restoration struct {
 const readSecrets = "read -r AWS_ACCESS_KEY_ID; read -r AWS_SECRET_ACCESS_KEY; read -r AWS_SESSION_TOKEN; " +
 	"export AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN; "
 
-// readRestoreFlags returns nil without --restore.
-func (f restoreFlags) readRestoreFlags() (*restoration, error) {
-	if f.Restore == "" {
-		if f != (restoreFlags{}) {
-			return nil, errors.New("--key-file and --at need --restore: see `peer backup restore-cluster --help`")
-		}
-		return nil, nil
-	}
-	if _, err := target.ParseAddress(f.Restore); err != nil {
+// newRestoration reads the key, and the credentials of a bucket.
+func (f restoreOptions) newRestoration() (*restoration, error) {
+	if _, err := target.ParseAddress(f.location); err != nil {
 		return nil, fmt.Errorf("the backup location: %w", err)
 	}
 	var keys target.Credentials
 	var key string
 	var err error
-	if target.IsBucket(f.Restore) {
+	if target.IsBucket(f.location) {
 		if keys, err = target.FromEnvironment(); err != nil {
 			return nil, err
 		}
 	}
-	if f.KeyFile != "" {
-		if key, err = textfile.Read(f.KeyFile); err != nil {
+	if f.keyFile != "" {
+		if key, err = textfile.Read(f.keyFile); err != nil {
 			return nil, fmt.Errorf("--key-file: %w", err)
 		}
 		if !strings.Contains(key, "AGE-SECRET-KEY-1") {
-			return nil, fmt.Errorf("%s holds no secret key, a line that begins with AGE-SECRET-KEY-1", f.KeyFile)
+			return nil, fmt.Errorf("%s holds no secret key, a line that begins with AGE-SECRET-KEY-1", f.keyFile)
 		}
 	}
 	lines := []string{keys.AccessKey, keys.SecretKey, keys.SessionToken}
@@ -128,8 +117,8 @@ func (r *run) withBackup(ctx context.Context, args ...string) (string, error) {
 		}
 		script += `export AWS_CA_BUNDLE="$(mktemp)"; trap 'rm -f "$AWS_CA_BUNDLE"' EXIT; printf %s ` + connect.Quote(text) + ` >"$AWS_CA_BUNDLE"; `
 	}
-	args = append(args, r.Restore)
-	if r.KeyFile != "" {
+	args = append(args, r.location)
+	if r.keyFile != "" {
 		args = append(args, "--key-file=-")
 	}
 	secrets := r.restoring.secrets
@@ -141,7 +130,7 @@ func (r *run) planRestore(ctx context.Context, members []adminapi.PeerStatus) er
 	first := r.hosts[0]
 	plan := &r.restoring.plan
 	r.say(first, "reading the backup")
-	if err := r.readPlan(ctx, r.At); err != nil {
+	if err := r.readPlan(ctx, r.at); err != nil {
 		return first.failure(err)
 	}
 	if len(members) > 0 {
@@ -167,9 +156,9 @@ func (r *run) planRestore(ctx context.Context, members []adminapi.PeerStatus) er
 func (r *run) readPlan(ctx context.Context, at string) error {
 	first := r.hosts[0]
 	plan := &r.restoring.plan
-	out, err := r.withBackup(ctx, "restore", "--plan", "--at="+at)
-	if err != nil && strings.Contains(err.Error(), "unknown flag") {
-		return errors.New("its version of Shoal is older than 0.4, and cannot restore volumes and images: upgrade or remove " + first.binary)
+	out, err := r.withBackup(ctx, "backup", "restore-cluster", "--this-host", "--plan", "--at="+at)
+	if err != nil && strings.Contains(err.Error(), "unknown flag --plan") { // For 0.7: only its former command has the flag.
+		out, err = r.withBackup(ctx, "restore", "--plan", "--at="+at)
 	}
 	*plan = backupplan.RestorePlan{}
 	if err == nil {
@@ -182,9 +171,9 @@ func (r *run) readPlan(ctx context.Context, at string) error {
 	return err
 }
 
-// namesFile reports whether --restore is a backup, and not a location.
-func (f restoreFlags) namesFile() bool {
-	return strings.HasSuffix(strings.Split(f.Restore, "?")[0], ".backup")
+// namesFile reports whether the location is one backup, and not a directory or bucket.
+func (f restoreOptions) namesFile() bool {
+	return strings.HasSuffix(strings.Split(f.location, "?")[0], ".backup")
 }
 
 // continueRestore is for a first host whose cluster runs. Its objects are not restored again, so the plan must be that of the same backup.
@@ -197,17 +186,17 @@ func (r *run) continueRestore(ctx context.Context) error {
 }
 
 // continueAt returns the time of the backup that a running cluster was restored from, or "" if the plan will do.
-func (f restoreFlags) continueAt(plan backupplan.RestorePlan) (string, error) {
+func (f restoreOptions) continueAt(plan backupplan.RestorePlan) (string, error) {
 	const startOver = "and a restore replaces no objects or data. To start over from %s, remove Shoal and its data from all hosts with " +
 		"`peer uninstall`, and run this command again"
 	restored, scheduled := target.ParseName(plan.RestoredFrom)
 	switch {
-	case plan.RestoredFrom == plan.Backup || plan.RestoredFrom == "" && f.At == "":
+	case plan.RestoredFrom == plan.Backup || plan.RestoredFrom == "" && f.at == "":
 		return "", nil
 	case plan.RestoredFrom == "":
 		return "", fmt.Errorf("its cluster is running, "+startOver+
 			". To restore only missing data: peer backup restore-volume --all --at TIME", plan.Backup)
-	case f.At != "" || f.namesFile() || !scheduled:
+	case f.at != "" || f.namesFile() || !scheduled:
 		return "", fmt.Errorf("its cluster was restored from %s, "+startOver, plan.RestoredFrom, plan.Backup)
 	}
 	return backupplan.Stamp(restored.Time), nil // the original has made another backup since
@@ -234,11 +223,11 @@ func (r *run) printPlan() {
 
 // misquotesAt reports whether a line says that the data is newer than --at, although it is not newer than the time that the user has chosen.
 // The host gets the time of the planned backup instead of that one.
-func (f restoreFlags) misquotesAt(line string, plan backupplan.RestorePlan, now time.Time) bool {
+func (f restoreOptions) misquotesAt(line string, plan backupplan.RestorePlan, now time.Time) bool {
 	if !strings.HasPrefix(line, backupview.LaterData) {
 		return false
 	}
-	at, err := moment.Parse(strings.Replace(f.At, " UTC", "Z", 1), now)
+	at, err := moment.Parse(strings.Replace(f.at, " UTC", "Z", 1), now)
 	return err != nil || !slices.ContainsFunc(plan.Items, func(item backupplan.Item) bool { return item.Time.Truncate(time.Millisecond).After(at) })
 }
 
@@ -262,7 +251,7 @@ func (r *run) restoreObjects(ctx context.Context, h *host) error {
 	if err := h.write(ctx, configPath, h.config.advertising(h.advertise)); err != nil {
 		return err
 	}
-	args := []string{"restore", "--name", h.name()}
+	args := []string{"backup", "restore-cluster", "--this-host", "--node-name", h.name()}
 	if taken := r.restoring.plan.Time; !taken.IsZero() && !r.namesFile() {
 		args = append(args, "--at", taken.Format(time.RFC3339)) // the original may have made another backup since the plan
 	}
@@ -282,7 +271,7 @@ const workloadTimeout = "10m"
 func (r *run) restoreData(ctx context.Context) error {
 	first := r.hosts[0]
 	if r.restoring.unconfirmed {
-		err := r.readPlan(ctx, r.At)
+		err := r.readPlan(ctx, r.at)
 		if err == nil {
 			err = r.continueRestore(ctx)
 		}
@@ -291,12 +280,12 @@ func (r *run) restoreData(ctx context.Context) error {
 		}
 	}
 	for _, node := range slices.Sorted(maps.Keys(r.restoring.moves)) {
-		err := r.follow(ctx, "Missing:", "volume", "restore", "--yes", "--node", node, "--to", r.restoring.moves[node])
+		err := r.follow(ctx, "Missing:", "backup", "restore-volume", "--yes", "--node", node, "--to", r.restoring.moves[node])
 		if _, refused := errors.AsType[*remote.ScriptError](err); err != nil && !refused { // the next step lists what is missing
 			return first.failure(err)
 		}
 	}
-	args := []string{"volume", "restore", "--yes", "--all", "--wait", workloadTimeout}
+	args := []string{"backup", "restore-volume", "--yes", "--all", "--wait", workloadTimeout}
 	if len(r.restoring.moves) > 0 && !r.restoring.lacksGuests(r.hosts) {
 		args = append(args, "--to", first.name()) // so that a volume that could not be moved fails with its cause
 	}

@@ -26,7 +26,7 @@ func (r *run) verify(ctx context.Context) error {
 
 const cordonAdvice = "A node that fails still gets pods: `peer cordon NODE` prevents that"
 
-// verifySuccessor is verify for --replace, before anything moves to the new host.
+// verifySuccessor is verify for `peer node replace`, before anything moves to the new host.
 func (r *run) verifySuccessor(ctx context.Context, old *host) error {
 	successor := r.hosts[1:]
 	err := r.checkPods(ctx, successor)

@@ -53,13 +53,13 @@ func TestReplaceMovesNothingToAHostThatRunsNoPods(t *testing.T) {
 	s.setup("a")
 	s.write("a/evacuates", "")
 	s.write("b/pods.json", brokenPods)
-	_, err := s.try("--replace --yes a b")
+	_, err := s.try("node replace $from --yes a b")
 	s.wants(fmt.Sprint(err), "b: a container cannot be started: why", "Node b has joined", "a is still a member")
 	if commands := s.read("a/commands"); strings.Contains(commands, "evacuate run") || strings.Contains(commands, "shoal leave") {
 		t.Errorf("the old host ran:\n%s", commands)
 	}
 
 	s.must(os.Remove(filepath.Join(s.dir, "b/pods.json")))
-	out, _ := s.try("--replace --yes a b") // the stand-in cannot evacuate
+	out, _ := s.try("node replace $from --yes a b") // the stand-in cannot evacuate
 	s.wants(out+s.read("a/commands"), "b: a test pod works", "evacuate run")
 }

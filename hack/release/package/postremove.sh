@@ -16,7 +16,7 @@ purge)
     if [ -x $kept ] && ! $kept uninstall --yes; then
         echo "shoal: the data stay in /var/lib/shoal. If other hosts need them: '$kept join' starts the peer, and '$kept uninstall' beside it" \
             "hands them over." >&2
-        echo "shoal: To delete them all the same: $kept uninstall --lose-data" >&2
+        echo "shoal: To delete them all the same: $kept uninstall --allow data-loss" >&2
     fi
     ;;
 esac

@@ -158,9 +158,9 @@ func (s State) settings(ctx context.Context) (map[string]string, error) {
 	defer cancel()
 	settings, err := setting.Replication.Get(ctx, s.Records)
 	return map[string]string{
-		setting.Voters.Name:              setting.Voters.Format(settings.Voters),
-		setting.ReplaceAfter.Name:        setting.ReplaceAfter.Format(settings.ReplaceAfter),
-		setting.RestartGracePeriod.Alias: setting.RestartGracePeriod.Format(settings.GracePeriod),
+		setting.Voters.Name:       setting.Voters.Format(settings.Voters),
+		setting.ReplaceAfter.Name: setting.ReplaceAfter.Format(settings.ReplaceAfter),
+		adminapi.GracePeriodKey:   setting.RestartGracePeriod.Format(settings.GracePeriod),
 	}, err
 }
 

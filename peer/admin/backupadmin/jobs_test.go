@@ -26,7 +26,7 @@ printf 'Warning: old\npeer: a file is damaged\n' >&2; exit 1`
 		return runBackupJob(t.Context(), program, "/data", job, credentials, func(line string) { lines = append(lines, line) })
 	}
 	err := run(adminapi.BackupJob{Action: adminapi.CheckBackup, Location: "/backups", Key: "key", Flags: map[string]string{"at": "2d"}})
-	const want = "restore --check --data-dir=/data --key-file=- --at=2d -- /backups||key secret caca|Warning: old"
+	const want = "backup check --data-dir=/data --key-file=- --at=2d -- /backups||key secret caca|Warning: old"
 	if got := strings.Join(lines, "|"); got != want || fmt.Sprint(err) != "a file is damaged" {
 		t.Errorf("%s: %v", got, err)
 	}

@@ -139,7 +139,7 @@ func TestBackupsWithoutManifests(t *testing.T) {
 		t.Errorf("with a volume that has failed: %q", got)
 	}
 	for at, want := range map[time.Time]string{
-		{}: "data at 12", minute(10): "data at 12", minute(11): "after --at", minute(22): "only with --allow-inconsistent",
+		{}: "data at 12", minute(10): "data at 12", minute(11): "after --at", minute(22): "only with --allow inconsistent",
 	} {
 		if got := l.find("ns/data", at); !strings.Contains(got, want) {
 			t.Errorf("--at %s: %s", at, got)

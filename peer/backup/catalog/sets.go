@@ -110,7 +110,7 @@ func lack(b *Backup, own *Volume) string {
 	case own.Outcome == backupplan.Saved:
 		return "the backup lacks another volume of its pod"
 	case own.Inconsistent != nil:
-		return own.Reason + " (the newest copy is restored only with --allow-inconsistent)"
+		return own.Reason + " (the newest copy is restored only with --allow inconsistent)"
 	}
 	return cmp.Or(own.Reason, "its backup has failed")
 }

@@ -230,7 +230,7 @@ func (c *Catalog) choose(versions []Version, q Query) (Version, error) {
 			case usable(v):
 				return v, nil
 			default:
-				return v, fmt.Errorf("the backup of %s from %s may be inconsistent, and is restored only with --allow-inconsistent",
+				return v, fmt.Errorf("the backup of %s from %s may be inconsistent, and is restored only with --allow inconsistent",
 					q.Of, backupplan.Stamp(v.Time))
 			}
 		}

@@ -142,7 +142,7 @@ var (
 		Manual:      "backup-restore",
 		Expr:        "time() - max(shoal_backup_due_timestamp_seconds) > 3600",
 		Summary:     "The cluster's backup is more than two hours late",
-		Description: "`peer backups` lists the backups, and `peer status` shows the error.",
+		Description: "`peer backup list` lists the backups, and `peer status` shows the error.",
 	})
 	AlertBackupUnchecked = alert(Alert{
 		Name: "ShoalBackupLocationUnavailable", Group: Cluster, Severity: Warning,

@@ -29,8 +29,8 @@ type Request struct {
 	AllowOutage bool
 }
 
-// AllowOutageFlag sets [Request.AllowOutage].
-const AllowOutageFlag = "--allow-outage"
+// AllowOutageFlag is what a user types to set [Request.AllowOutage].
+const AllowOutageFlag = "--allow outage"
 
 // Limits are facts that a snapshot does not show.
 type Limits struct {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // BackupJobCalls read backups for a client, whose binary cannot decode them. The Kubernetes API offers them too.
@@ -46,27 +47,46 @@ func (c *Client) BackupJobs() BackupJobCalls { return backupJobClient{c} }
 type backupJobClient struct{ *Client }
 
 func (c backupJobClient) Run(ctx context.Context, job BackupJob, progress func(string)) error {
-	return c.change(ctx, backupJobsPath, job, progress)
+	err := c.change(ctx, backupJobsPath, job, progress)
+	// For 0.7: its peers refuse the flag allow before they begin the job.
+	if err != nil && job.Flags["allow"] == "inconsistent" && strings.Contains(err.Error(), "the peer does not know the flag --allow of") {
+		job.Flags = maps.Clone(job.Flags)
+		delete(job.Flags, "allow")
+		job.Flags[formerAllowFlag] = "true"
+		return c.change(ctx, backupJobsPath, job, progress)
+	}
+	return err
 }
 
-// backupCommands are the commands of a node's binary that do the actions, and the flags that a job may give them.
-var backupCommands = map[BackupAction]struct{ words, flags []string }{
-	CheckBackup: {[]string{"restore", "--check"}, []string{"at"}},
-	ListVolumes: {[]string{"volume", "backups"}, []string{"of", "type", "output"}},
-	RestoreVolume: {
-		[]string{"volume", "restore"}, []string{"all", "node", "to", "of", "at", "class", "allow-inconsistent", "wait", "yes", "dry-run"},
-	},
+// For 0.7: its jobs have this flag, with true or false, instead of allow.
+const formerAllowFlag = "allow-inconsistent"
+
+// withTodaysFlags replaces formerAllowFlag.
+func (j BackupJob) withTodaysFlags() BackupJob {
+	j.Flags = maps.Clone(j.Flags)
+	if j.Flags[formerAllowFlag] == "true" {
+		j.Flags["allow"] = "inconsistent"
+	}
+	delete(j.Flags, formerAllowFlag)
+	return j
+}
+
+// jobFlags are the flags that a job may give the command of each action.
+var jobFlags = map[BackupAction][]string{
+	CheckBackup:   {"at"},
+	ListVolumes:   {"of", "type", "output"},
+	RestoreVolume: {"all", "node", "to", "of", "at", "class", "allow", "wait", "yes", "dry-run"},
 }
 
 // Args returns the command line with which a node's binary runs the job. own are further flags, which the client cannot choose.
 func (j BackupJob) Args(own ...string) ([]string, error) {
-	command, known := backupCommands[j.Action]
+	flags, known := jobFlags[j.Action]
 	if !known {
 		return nil, fmt.Errorf("the peer does not know the action %q: upgrade the cluster", j.Action)
 	}
-	args := slices.Concat(command.words, own)
+	args := slices.Concat([]string{"backup", string(j.Action)}, own)
 	for _, name := range slices.Sorted(maps.Keys(j.Flags)) {
-		if !slices.Contains(command.flags, name) {
+		if !slices.Contains(flags, name) {
 			return nil, fmt.Errorf("the peer does not know the flag --%s of %s: upgrade the cluster", name, j.Action)
 		}
 		args = append(args, "--"+name+"="+j.Flags[name])

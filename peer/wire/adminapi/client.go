@@ -16,8 +16,8 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"shoal/internal/renamed"
 	"shoal/peer/wire/finding"
-	"shoal/peer/wire/setting"
 )
 
 // ErrNotRunning means that no peer serves the socket.
@@ -106,12 +106,15 @@ func (c *Client) Leave(ctx context.Context, progress func(string)) error {
 func (c *Client) Settings(ctx context.Context) ([]Setting, error) {
 	var settings []Setting
 	err := c.get(ctx, settingsPath, &settings)
-	return renamed(settings, setting.CurrentName), err
+	for i := range settings {
+		settings[i].Name = renamed.Setting(settings[i].Name) // For 0.7: its peers list the former names.
+	}
+	return settings, err
 }
 
 // Set changes a setting.
 func (c *Client) Set(ctx context.Context, name, value string, progress func(string)) error {
-	return c.change(ctx, settingsPath, change{Name: setting.WireName(name), Value: value}, progress)
+	return c.change(ctx, settingsPath, change{Name: name, Value: value}, progress)
 }
 
 // Keys lists the keys that all peers share.

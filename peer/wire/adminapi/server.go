@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"shoal/peer/wire/setting"
+	"shoal/internal/renamed"
 )
 
 // ErrRunning means that another peer process serves this data directory.
@@ -100,12 +100,10 @@ func handleStatusAndSettings(mux *http.ServeMux, calls Calls) {
 		handleGet(mux, diagnosisPath, calls.Diagnosis.Diagnose)
 	}
 	if settings := calls.Settings; offered(mux, settings != nil, settingsPath) {
-		handleGet(mux, settingsPath, func(ctx context.Context) ([]Setting, error) {
-			list, err := settings.List(ctx)
-			return renamed(list, setting.WireName), err
-		})
+		handleGet(mux, settingsPath, settings.List)
 		handleChange(mux, settingsPath, func(ctx context.Context, c change, progress func(string)) error {
-			return settings.Set(ctx, setting.CurrentName(c.Name), c.Value, progress)
+			// For 0.7: its client sends the former name of a setting. Today's client refuses that name itself.
+			return settings.Set(ctx, renamed.Setting(c.Name), c.Value, progress)
 		})
 	}
 }
@@ -120,7 +118,9 @@ func handleBackups(mux *http.ServeMux, calls Calls) {
 		})
 	}
 	if offered(mux, calls.BackupJobs != nil, backupJobsPath) {
-		handleChange(mux, backupJobsPath, calls.BackupJobs.Run)
+		handleChange(mux, backupJobsPath, func(ctx context.Context, job BackupJob, progress func(string)) error {
+			return calls.BackupJobs.Run(ctx, job.withTodaysFlags(), progress)
+		})
 	}
 }
 

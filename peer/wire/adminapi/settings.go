@@ -1,10 +1,6 @@
 package adminapi
 
-import (
-	"slices"
-
-	"shoal/peer/wire/setting"
-)
+import "shoal/peer/wire/setting"
 
 // Settings lists the settings of this version, without values.
 func Settings() (list []Setting) {
@@ -14,11 +10,6 @@ func Settings() (list []Setting) {
 	return list
 }
 
-// renamed returns a copy of settings with rename applied to each name.
-func renamed(settings []Setting, rename func(string) string) []Setting {
-	settings = slices.Clone(settings)
-	for i := range settings {
-		settings[i].Name = rename(settings[i].Name)
-	}
-	return settings
-}
+// GracePeriodKey is the key of the setting restart-grace-period in Status.Settings. Scripts read it from `peer status -o json`, so it was not
+// renamed with the setting.
+const GracePeriodKey = "away-limit"

@@ -1,23 +1,47 @@
 package adminapi
 
 import (
+	"context"
+	"net/http"
+	"net/http/httptest"
 	"testing"
-
-	"shoal/peer/wire/setting"
 )
 
-// TestSettingsKeepReleasedNamesOnTheWire pins the names that commands and peers of version 0.2 send and expect.
-func TestSettingsKeepReleasedNamesOnTheWire(t *testing.T) {
-	onWire := map[string]string{}
-	for _, s := range renamed(Settings(), setting.WireName) {
-		onWire[s.Name] = setting.CurrentName(s.Name)
-	}
-	for released, current := range map[string]string{
+// served answers a client's requests in memory.
+type served struct{ http.Handler }
+
+func (s served) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	s.ServeHTTP(w, r)
+	return w.Result(), nil
+}
+
+// namedSetting lists one setting, and records the name of the last change.
+type namedSetting struct{ listed, changed string }
+
+func (s *namedSetting) List(context.Context) ([]Setting, error) {
+	return []Setting{{Name: s.listed}}, nil
+}
+
+func (s *namedSetting) Set(_ context.Context, name, _ string, _ func(string)) error {
+	s.changed = name
+	return nil
+}
+
+// For 0.7: its client sends the former name of a setting, and its peers list that name.
+func TestFormerNamesOfSettingsOnTheWire(t *testing.T) {
+	for former, today := range map[string]string{
 		"away-limit": "restart-grace-period", "backup-keep": "backup-retention", "past-age": "history-retention", "past-size": "history-max-size",
-		"voters": "voters", "replace-after": "replace-after",
+		"voters": "voters",
 	} {
-		if onWire[released] != current {
-			t.Errorf("%s on the wire is %q, want %s", released, onWire[released], current)
+		peer, mux := &namedSetting{listed: former}, http.NewServeMux()
+		handleStatusAndSettings(mux, Calls{Settings: peer})
+		client := NewClientOver(served{mux})
+		if err := client.Set(t.Context(), former, "5", func(string) {}); err != nil || peer.changed != today {
+			t.Errorf("a change of %s changed %q: %v", former, peer.changed, err)
+		}
+		if list, err := client.Settings(t.Context()); err != nil || len(list) != 1 || list[0].Name != today {
+			t.Errorf("%s is listed as %v: %v", former, list, err)
 		}
 	}
 }

@@ -26,9 +26,6 @@ const (
 // Setting is an entry of the table.
 type Setting struct {
 	Name string
-	// Alias is the name that version 0.2 released, if the setting was renamed. Users may type either. The admin socket and JSON output keep
-	// the alias, so that a command and a peer of different versions understand each other.
-	Alias string
 	// Needs is the level of the release that introduced the setting, or 0 once every supported peer knows it. `peer set` names the peers below it.
 	Needs protocol.Level
 	Help  string
@@ -113,7 +110,7 @@ func (v *Value[T]) SetText(ctx context.Context, store Store, text string) error 
 // All returns the table.
 func All() []*Setting { return slices.Clone(table) }
 
-// Names returns the names of all settings, without the aliases.
+// Names returns the names of all settings.
 func Names() (names []string) {
 	for _, s := range table {
 		names = append(names, s.Name)
@@ -121,42 +118,20 @@ func Names() (names []string) {
 	return names
 }
 
-// Find returns the setting with a name or an alias, in any case, or nil.
+// Find returns the setting with a name, in any case, or nil.
 func Find(name string) *Setting {
 	for _, s := range table {
-		if strings.EqualFold(name, s.Name) || s.Alias != "" && strings.EqualFold(name, s.Alias) {
+		if strings.EqualFold(name, s.Name) {
 			return s
 		}
 	}
 	return nil
 }
 
-// WireName returns the name of a setting on the admin socket and in JSON output: its alias, if it has one.
-func WireName(name string) string {
-	if s := Find(name); s != nil && strings.EqualFold(name, s.Name) {
-		return cmp.Or(s.Alias, name)
-	}
-	return name
-}
-
-// CurrentName resolves an alias. Other names are returned unchanged.
-func CurrentName(name string) string {
-	if s := Find(name); s != nil && strings.EqualFold(name, s.Alias) {
-		return s.Name
-	}
-	return name
-}
-
 // Unknown returns the error for a name that no setting has.
 func Unknown(name string) error {
-	names := Names()
-	for _, s := range table {
-		if s.Alias != "" {
-			names = append(names, s.Alias)
-		}
-	}
-	if meant := spelling.Nearest(name, names); meant != "" {
-		return fmt.Errorf("there is no setting %q; did you mean %q?", name, CurrentName(meant))
+	if meant := spelling.Nearest(name, Names()); meant != "" {
+		return fmt.Errorf("there is no setting %q; did you mean %q?", name, meant)
 	}
 	return fmt.Errorf("there is no setting %q: `peer set` lists them", name)
 }

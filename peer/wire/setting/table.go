@@ -20,7 +20,7 @@ var (
 	ReplaceAfter = stored(Setting{Name: "replace-after",
 		Help: "How long a peer must be down before its replicas are rebuilt on other peers."},
 		replacementDelay, field(Replication, func(r *ReplicationConfig) *time.Duration { return &r.ReplaceAfter }))
-	RestartGracePeriod = stored(Setting{Name: "restart-grace-period", Alias: "away-limit",
+	RestartGracePeriod = stored(Setting{Name: "restart-grace-period",
 		Help: "How long a peer's process may be down on a live host before its pods are replaced. Off: no grace period."},
 		gracePeriod, field(Replication, func(r *ReplicationConfig) *time.Duration { return &r.GracePeriod }))
 	EvictAfter = stored(Setting{Name: "evict-after",
@@ -68,7 +68,7 @@ var (
 	BackupSchedule = stored(Setting{Name: "backup-schedule",
 		Help: "Backup schedule: a duration, or a cron expression in UTC."},
 		backupSchedule, field(Backups, func(r *backupplan.Settings) *string { return &r.Schedule }))
-	BackupRetention = stored(Setting{Name: "backup-retention", Alias: "backup-keep",
+	BackupRetention = stored(Setting{Name: "backup-retention",
 		Help: "Backup retention: a number, last=N,daily=N,weekly=N, or all."},
 		backupRetention, field(Backups, func(r *backupplan.Settings) *string { return &r.Keep }))
 	BackupMaxPause = stored(Setting{Name: "backup-max-pause",
@@ -116,10 +116,10 @@ var (
 		wildcardDomain, ownRecord(storekey.PreviewDomain, "domain", ""))
 	UIHost = custom(Setting{Name: "ui-host",
 		Help: "Hostname at which every node serves the web UI and the API over HTTPS. Off: use peer ui."})
-	HistoryRetention = stored(Setting{Name: "history-retention", Alias: "past-age",
+	HistoryRetention = stored(Setting{Name: "history-retention",
 		Help: "Retention of the history that peer get --at and the web UI read. Off: no history is kept on disk."},
 		historyAge, field(History, func(r *Retention) *time.Duration { return &r.Age }))
-	HistoryMaxSize = stored(Setting{Name: "history-max-size", Alias: "past-size",
+	HistoryMaxSize = stored(Setting{Name: "history-max-size",
 		Help: "Disk space for the history on each peer; the oldest entries are removed first. " + smallDisks},
 		archiveSize, field(History, func(r *Retention) *int64 { return &r.Bytes }))
 	LogRetention = stored(Setting{Name: "log-retention",
