@@ -307,7 +307,7 @@ func (g *guestLab) changeTrust(t *testing.T) {
 		g.answers(t, "the host's pod", g.Peers[0].Host, g.serviceIP(t, invited, "stays"), "stays")
 	}
 	known := clusterKeys(t, g.Peers[0])
-	g.says(t, "set-trust", host.Name, "trusted", "--yes")
+	g.says(t, "set-trust", host.Name, "full", "--yes")
 	becomes(false)
 	polling.Until(t, often, soon, "the host's administrator reads all Secrets", func(ctx context.Context) error {
 		_, err := host.Command(ctx, "get", "secret", "private", "-n", uninvited)

@@ -88,7 +88,7 @@ func openReleasedVolumes(t *testing.T) (released, current string) {
 	b.stop(t, ns, claims...)
 	b.apply(t, ns, pods)
 	inBoth("md5sum -c /data/sum; cat /data/state", "OK", "newest")
-	wants(t, b.says(t, "restore", "--check", "--key-file", b.key, b.dir), "old/plain", "old/vault", "can be restored")
+	wants(t, b.says(t, "backup", "check", "--key-file", b.key, b.dir), "old/plain", "old/vault", "can be restored")
 
 	b.changePassphrase(t, ns+"/vault", "second")
 	b.stop(t, ns, claims...)
@@ -128,10 +128,10 @@ var encryptedClass = replicatedClass("encrypted", `volumeBindingMode: WaitForFir
 func enableBackups(t *testing.T, c *cluster) volumeBackups {
 	b := volumeBackups{c, filepath.Join(c.Dir, "backups"), filepath.Join(c.Dir, "key")}
 	must(t, os.Mkdir(b.dir, 0o700))
-	b.says(t, "set", "backup-key", strings.TrimSpace(b.says(t, "backups", "key", b.key)))
+	b.says(t, "set", "backup-key", strings.TrimSpace(b.says(t, "backup", "key", b.key)))
 	b.says(t, "set", "backup-schedule", "720h") // the default would add a backup to a test that runs at 03:00 UTC
 	b.says(t, "set", "backup-to", b.dir)
-	b.says(t, "backups", "make") // or the first scheduled one would come at any time
+	b.says(t, "backup", "create") // or the first scheduled one would come at any time
 	return b
 }
 
@@ -139,7 +139,7 @@ func enableBackups(t *testing.T, c *cluster) volumeBackups {
 func (b volumeBackups) backUp(t *testing.T) {
 	t.Helper()
 	begun := time.Now()
-	b.says(t, "backups", "make")
+	b.says(t, "backup", "create")
 	polling.Until(t, often, soon, "all volumes are backed up", func(ctx context.Context) error {
 		all, err := b.volumes(ctx)
 		for _, v := range all {
@@ -158,7 +158,7 @@ func (b volumeBackups) files(t *testing.T, volume, kind string) []string {
 }
 
 func (b volumeBackups) restore(claim string, more ...string) []string {
-	return append([]string{"volume", "restore", claim, b.dir, "--key-file", b.key}, more...)
+	return append([]string{"backup", "restore-volume", claim, b.dir, "--key-file", b.key}, more...)
 }
 
 func (b volumeBackups) changePassphrase(t *testing.T, claim, passphrase string) {
@@ -219,7 +219,7 @@ func (b volumeBackups) group(t *testing.T) {
 
 	// One claim is missing. The other was applied again, and waits for its first pod.
 	b.apply(t, backedUp, replicatedClaim("wal", "replicated", "96Mi", ""))
-	wants(t, b.says(t, "volume", "backups", b.dir, "--key-file", b.key), "saved/data", "saved/wal", "full", "complete")
+	wants(t, b.says(t, "backup", "list-volumes", b.dir, "--key-file", b.key), "saved/data", "saved/wal", "full", "complete")
 	wants(t, b.says(t, b.restore("saved/data")...), "Taken together with saved/wal", "new volume of 64 MiB", "Nothing was changed")
 	b.refused(t, "", []string{"not found"}, "-n", backedUp, "get", "pvc", "data")
 	for _, claim := range []string{"saved/data", "saved/wal"} {
@@ -249,9 +249,9 @@ func (b volumeBackups) mixedPod(t *testing.T) {
 	b.in(t, ns, "db", "echo later | tee /data/state >/wal/state; sync")
 	b.says(t, "set", "backup-max-pause", "1ms")
 	b.fails(t, []string{"backup", "create", "--wait"}, "it lacks mixed/data, mixed/wal")
-	b.fails(t, []string{"restore", "--check", "--key-file", b.key, b.dir},
+	b.fails(t, []string{"backup", "check", "--key-file", b.key, b.dir},
 		"mixed/data: a restore takes its data from "+saved[1], "mixed/wal: a restore takes its data from "+saved[1])
-	wants(t, b.says(t, "restore", "--check", "--key-file", b.key, b.dir, "--at", saved[1]), "The backup is whole")
+	wants(t, b.says(t, "backup", "check", "--key-file", b.key, b.dir, "--at", saved[1]), "The backup is whole")
 	b.kubectl(t, "-n", ns, "delete", "pod", "db")
 	b.unused(t, ns+"/wal")
 	wants(t, b.says(t, b.restore(ns+"/wal", "--yes")...), "from "+saved[1], "is not used", "Taken together with mixed/data")
@@ -306,10 +306,10 @@ func (b volumeBackups) reports(t *testing.T) {
 	b.kubectl(t, "-n", backedUp, "patch", "secret", "key", "-p", `{"stringData":{"passphrase":"random"}}`)
 	b.in(t, backedUp, "data", "echo live >/data/state; dd if=/dev/zero of=/data/filler bs=1M 2>/dev/null || true; sync")
 
-	check := []string{"restore", "--check", "--key-file", b.key, b.dir}
+	check := []string{"backup", "check", "--key-file", b.key, b.dir}
 	b.fails(t, check, "saved/data: backup file "+lost+" is missing")
 	b.fails(t, b.restore("saved/data"), lost+" is missing")
-	wants(t, b.says(t, "volume", "backups", b.dir, "--key-file", b.key, "--of", "saved/data"), "broken")
+	wants(t, b.says(t, "backup", "list-volumes", b.dir, "--key-file", b.key, "--of", "saved/data"), "broken")
 	b.listSays(t, "broken", lost+" is missing", "% of its space is used", "Secret saved/key has changed")
 	wants(t, b.kubectl(t, "get", "--raw", "/metrics"), "ShoalVolumeBackupBroken", "ShoalVolumeNearlyFull", "ShoalVolumePassphraseInvalid")
 	b.kubectl(t, "-n", backedUp, "delete", "secret", "key")
@@ -350,7 +350,7 @@ func (b volumeBackups) passphrase(t *testing.T) {
 }
 
 func (b volumeBackups) retention(t *testing.T) {
-	b.says(t, "set", "backup-keep", "1")
+	b.says(t, "set", "backup-retention", "1")
 	b.says(t, "backup", "create", "--wait")
 	b.says(t, "backup", "create", "--wait")
 	live := []string{b.volumeIs(t, "saved/data", "Healthy").Name, b.volumeIs(t, "saved/vault", "Healthy").Name}
@@ -359,5 +359,5 @@ func (b volumeBackups) retention(t *testing.T) {
 			t.Errorf("%s outlives the cluster backups", file)
 		}
 	}
-	wants(t, b.says(t, "restore", "--check", "--key-file", b.key, b.dir), "saved/data", "saved/vault", "can be restored")
+	wants(t, b.says(t, "backup", "check", "--key-file", b.key, b.dir), "saved/data", "saved/vault", "can be restored")
 }
