@@ -21,6 +21,7 @@ import (
 	"shoal/peer/daemon/config"
 	"shoal/peer/daemon/external"
 	"shoal/peer/daemon/feeder"
+	"shoal/peer/daemon/migrations"
 	"shoal/peer/daemon/nodeclient"
 	"shoal/peer/host/datadir"
 	"shoal/peer/liveness/heartbeat"
@@ -103,6 +104,9 @@ func (g *guest) open(ctx context.Context, group *errgroup.Group) error {
 
 // serve implements role. The admin socket and the relay come first: the first start waits for a feeder before it opens the node.
 func (g *guest) serve(ctx context.Context, group *errgroup.Group, socket net.Listener) error {
+	if err := migrations.DataDirectory(g.Config.Dir()); err != nil {
+		return err
+	}
 	firewall := g.newFirewall()
 	g.admin = &adminserver.Peer{
 		Self: g.Self, Version: g.Config.Version, DataDir: g.Config.DataDir, Started: g.started, Endpoint: g.Endpoint(),

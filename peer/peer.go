@@ -189,9 +189,6 @@ func (b *base) run(ctx context.Context, p role, life *lifecycle, socket net.List
 	outerGroup, outerCtx := errgroup.WithContext(outerCtx)
 
 	err := p.open(outerCtx, outerGroup)
-	if err == nil { // a start that is refused has ended by now, and has migrated nothing
-		err = migrations.DataDirectory(b.Config.Dir())
-	}
 	if err == nil {
 		innerGroup, innerCtx := errgroup.WithContext(ctx)
 		stop := context.AfterFunc(outerCtx, cancel) // stop the inner layer if the outer one fails
@@ -261,6 +258,9 @@ func (p *Peer) serve(ctx context.Context, group *errgroup.Group, socket net.List
 		return err
 	}
 	if err := p.RefuseOldGuests(ctx, &p.guests, p.nodecalls.Post); err != nil {
+		return err
+	}
+	if err := migrations.DataDirectory(p.Config.Dir()); err != nil { // after the last refusal, so that a refused start migrates nothing
 		return err
 	}
 	balancer := &meta.Balancer{
