@@ -40,7 +40,7 @@ type Backup struct {
 	Whole   int64 `json:"whole,omitempty"`
 	Changes int   `json:"changes,omitempty"`
 	Changed int64 `json:"changed,omitempty"`
-	// Chain lists the files that a restore of File needs, the full backup first. Peers of version 0.2 drop it when they write the record.
+	// Chain lists the files that a restore of File needs, the full backup first. It may be missing; see HasChain.
 	Chain []BackupFile `json:"chain,omitempty"`
 }
 
@@ -52,10 +52,10 @@ type BackupFile struct {
 	// Sum is the beginning of the file's SHA-256 checksum. Version is its ETag or modification time.
 	Sum     string `json:"sum"`
 	Version string `json:"version,omitempty"`
-	// InUse says that a pod used the volume at the time. Peers of version 0.4 drop it.
+	// InUse says that a pod used the volume at the time.
 	InUse bool `json:"inUse,omitempty"`
 	// Together counts the replicated volumes that were captured at that instant, including this one. It is 0 if their pods had mounted further
-	// replicated volumes. Peers of version 0.6 drop it.
+	// replicated volumes.
 	Together int `json:"together,omitempty"`
 }
 

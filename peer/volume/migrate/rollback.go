@@ -82,7 +82,7 @@ func (m Migrator) rollBack(ctx context.Context, s set, known grounds) (err error
 	return err
 }
 
-// checkNeverOpen fails if a pod could use a target during the switch. Version 0.5 neither sets a hold nor respects one.
+// checkNeverOpen fails if a pod could use a target during the switch. Without a hold on its claim, a pod could.
 func (m Migrator) checkNeverOpen(ctx context.Context, s set) error {
 	for _, j := range s {
 		claim, err := m.claim(ctx, j)
