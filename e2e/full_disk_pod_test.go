@@ -18,6 +18,7 @@ import (
 	"shoal/internal/rules/filleddisk"
 	"shoal/internal/sleep"
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/safety"
 	"shoal/sim/lab"
 	"shoal/sim/lab/faults"
 )
@@ -137,7 +138,7 @@ func TestPodFillsDisk(t *testing.T) {
 	awaitFree(peer, "the writable layer is deleted", func(free int64) bool { return free > 1<<30 })
 	rows, err := filepath.Glob(filepath.Join(peer.Dir, "volumes/*/row"))
 	if err != nil || len(rows) != 1 || read(t, rows[0]) != "kept\n" {
-		t.Errorf("the claim has lost its data: %v, %v", rows, err)
+		t.Error(safety.LostData.Errorf("the claim has lost its data: %v, %v", rows, err))
 	}
 
 	// No eviction frees other files. The peer exits, and the other peers say why.

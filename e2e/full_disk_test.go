@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/safety"
 	"shoal/sim/lab"
 	"shoal/sim/lab/faults"
 )
@@ -79,7 +80,7 @@ func TestFullDisk(t *testing.T) {
 	}
 	for _, n := range confirmed {
 		if !strings.Contains(out, fmt.Sprintf("/kept-%d\n", n)) {
-			t.Errorf("kept-%d was confirmed and is lost", n)
+			t.Error(safety.LostData.Errorf("kept-%d was confirmed and is lost", n))
 		}
 	}
 	// The other cluster never noticed.

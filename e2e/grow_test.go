@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/safety"
 	"shoal/peer/wire/adminapi"
 	"shoal/sim/lab"
 	"shoal/sim/lab/faults"
@@ -344,13 +345,13 @@ func (g *growth) end(t *testing.T) {
 		there[object.Namespace+"/"+object.Name] = true
 	}
 	if missing := absent(g.made, there); len(missing) > 0 {
-		t.Errorf("of %d objects that were confirmed these are lost: %v", len(g.made), missing)
+		t.Error(safety.LostData.Errorf("of %d objects that were confirmed these are lost: %v", len(g.made), missing))
 	}
 	polling.Until(t, often, soon, "the watch has shown everything", func(context.Context) error {
 		g.objects.Lock()
 		defer g.objects.Unlock()
 		if missing := absent(g.made, g.seen); len(missing) > 0 {
-			return fmt.Errorf("of %d objects it lacks %v", len(g.made), missing)
+			return safety.LostData.Errorf("of %d objects it lacks %v", len(g.made), missing)
 		}
 		return nil
 	})

@@ -28,6 +28,7 @@ import (
 
 	"shoal/internal/testkit/polling"
 	"shoal/internal/testkit/s3server"
+	"shoal/internal/testkit/safety"
 	"shoal/sim/lab"
 )
 
@@ -139,7 +140,7 @@ func (c *endpointLab) proxyOutsideOnly(t *testing.T) {
 	}
 	wants(t, read(t, dir+"/log"), "CONNECT "+internetAddress+":443", "POST http://"+internetAddress+"/alerts", internetAddress+":9000/backups")
 	if text := read(t, c.Peers[0].Log); !strings.Contains(text, "using an HTTP proxy") || strings.Contains(text, "anna:secret") {
-		t.Error("the peer's log does not name the proxy, or has its password")
+		t.Error(safety.Exposure.Errorf("the peer's log does not name the proxy, or has its password"))
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/safety"
 	"shoal/sim/lab"
 )
 
@@ -62,7 +63,7 @@ func namesServed(t *testing.T, c *cluster) {
 		asks(peer.Address, "http://anna:secret@old.example.test/old/", nil)
 		_, err := c.Outside.FetchFrom(t.Context(), peer.Address, "http://old.example.test/old/", nil)
 		if err == nil || !strings.Contains(err.Error(), "401") {
-			t.Errorf("without a password %s answers: %v", peer.Name, err)
+			t.Error(safety.Exposure.Errorf("without a password %s answers: %v", peer.Name, err))
 		}
 	}
 	polling.Until(t, often, soon, "the objects say where and what", func(context.Context) error {

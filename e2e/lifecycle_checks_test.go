@@ -16,11 +16,13 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"shoal/internal/sleep"
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/safety"
 	"shoal/peer/diagnose/answer"
 	"shoal/peer/health/alerts"
 	"shoal/sim/lab"
@@ -209,8 +211,8 @@ func (l *lifecycle) check() {
 	for volume, claim := range l.ledger.claims {
 		polling.Until(l.t, often, soon, "the claim of "+volume+" exists", func(ctx context.Context) error {
 			found, err := l.api().CoreV1().PersistentVolumeClaims(lifecycleApp).Get(ctx, claim, metav1.GetOptions{})
-			if err == nil && found.DeletionTimestamp != nil {
-				err = errors.New("it is being deleted")
+			if apierrors.IsNotFound(err) || (err == nil && found.DeletionTimestamp != nil) {
+				return safety.LostData.Errorf("it is gone, or is being deleted")
 			}
 			return err
 		})
@@ -226,7 +228,7 @@ func (l *lifecycle) checkMount(w writer) error {
 	g.claims[w.volume] = w.claim
 	if !known && !g.consented[w.volume] && before.Deployment != nil && before.Name == w.Name && before.target == w.target &&
 		before.volume != w.volume && len(g.rows(before.volume)) > 0 {
-		return fmt.Errorf("rows were lost: %s of %s had the volume %s, and is empty now without consent", w.target, w.Name, before.volume)
+		return safety.LostData.Errorf("%s of %s had the volume %s, and is empty now without consent", w.target, w.Name, before.volume)
 	}
 	return nil
 }
@@ -243,7 +245,8 @@ func checkOneWriter(volume string, rows []string) error {
 	for i, row := range rows {
 		_, process, _ := strings.Cut(row, " ")
 		if ended[process] {
-			return fmt.Errorf("two writers overlapped on the volume %s:\n%s", volume, strings.Join(rows[max(0, i-3):min(len(rows), i+3)], "\n"))
+			around := rows[max(0, i-3):min(len(rows), i+3)]
+			return safety.TwoWriters.Errorf("two writers overlapped on the volume %s:\n%s", volume, strings.Join(around, "\n"))
 		}
 		if process != last {
 			ended[last] = true
@@ -255,7 +258,7 @@ func checkOneWriter(volume string, rows []string) error {
 
 func checkNoLoss(volume string, rows, promised []string) error {
 	if lost := slices.DeleteFunc(slices.Clone(promised), sets.New(rows...).Has); len(lost) > 0 {
-		return fmt.Errorf("%d of %d acknowledged rows of the volume %s were lost, first %q", len(lost), len(promised), volume, lost[0])
+		return safety.LostData.Errorf("%d of %d acknowledged rows of the volume %s were lost, first %q", len(lost), len(promised), volume, lost[0])
 	}
 	return nil
 }

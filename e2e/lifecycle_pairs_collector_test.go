@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"shoal/internal/testkit/safety"
 )
 
 // rowReport and rowInstruction are the messages of e2e/testdata/e2e/report.go.
@@ -74,7 +76,7 @@ func (c *collector) receive(r rowReport) rowInstruction {
 		var err error
 		row, written := r.Written[m.target()]
 		if written && m.kind == mountReadOnly {
-			err = errors.New("a write has succeeded")
+			err = safety.Exposure.Errorf("a write has succeeded")
 		} else if written {
 			c.acknowledged[volume] = append(c.acknowledged[volume], row)
 		}

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shoal/internal/testkit/safety"
 	"shoal/runtime/containerd"
 	"shoal/runtime/replvol/device"
 	"shoal/sim/lab"
@@ -157,7 +158,7 @@ func (p *pairs) restore() {
 		p.collector.rewind(volume, p.saved[volume])
 		last := latest[volume][len(latest[volume])-1]
 		if slices.Contains(strings.Split(p.exportVolume(volume, p.saved[volume]), "\n"), last) {
-			p.t.Errorf("the restored volume %s has the row %q, which is younger than the backup", volume, last)
+			p.t.Error(safety.LostData.Errorf("the restored volume %s has the row %q, which is younger than the backup", volume, last))
 		}
 	}
 	p.succeeds("start")

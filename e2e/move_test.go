@@ -17,6 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/safety"
 	"shoal/sim/lab"
 )
 
@@ -67,7 +68,7 @@ func TestMoveFromDocker(t *testing.T) {
 	compare := func(compose, after string) {
 		t.Helper()
 		if got := m.sh(t, compose+allRows); got != rows {
-			t.Errorf("%s, the rows are %s, want %s", after, got, rows)
+			t.Error(safety.LostData.Errorf("%s, the rows are %s, want %s", after, got, rows))
 		}
 		if got := m.sh(t, compose+allFiles); got != files {
 			t.Errorf("%s, the files are\n%s\nwant\n%s", after, got, files)

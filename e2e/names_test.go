@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/safety"
 )
 
 const namesHeader = `
@@ -133,7 +134,7 @@ func namesSticky(t *testing.T, c *cluster) {
 		return response.StatusCode, string(body)
 	}
 	if status, _ := get("a b"); status != http.StatusUnauthorized {
-		t.Errorf("a wrong password gets %d", status)
+		t.Error(safety.Exposure.Errorf("a wrong password gets %d", status))
 	}
 	_, first := get("a b:c")
 	for range 12 {

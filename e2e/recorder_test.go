@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"shoal/internal/testkit/safety"
 )
 
 // recorded is a StatefulSet whose containers write down in a directory of this machine when they lived, and do not obey SIGTERM.
@@ -76,7 +78,7 @@ func neverTwo(t testing.TB, dir string) (pauses map[string][]time.Duration) {
 			pause := l.begun - former.last
 			pauses[l.identity] = append(pauses[l.identity], pause)
 			if pause <= 0 {
-				t.Errorf("%s ran twice: one from %s to %s, another from %s on", l.identity, former.begun, former.last, l.begun)
+				t.Error(safety.TwoWriters.Errorf("%s ran twice: one from %s to %s, another from %s on", l.identity, former.begun, former.last, l.begun))
 			}
 			l.last = max(l.last, former.last)
 		}

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/safety"
 	"shoal/sim/lab"
 	"shoal/sim/lab/faults"
 )
@@ -153,7 +154,7 @@ func rollingRestart(t *testing.T, c *cluster) {
 		t.Fatal(err)
 	}
 	if kept := len(list.Items) - 1; kept < writes.asked-len(writes.failure) {
-		t.Errorf("%d writes were confirmed, %d are there", writes.asked-len(writes.failure), kept)
+		t.Error(safety.LostData.Errorf("%d writes were confirmed, %d are there", writes.asked-len(writes.failure), kept))
 	}
 	c.kubectl(t, "-n", mesh, "delete", "deployment", "steady")
 	vip := c.serviceIP(t, mesh, "web")

@@ -18,6 +18,7 @@ import (
 
 	"shoal/internal/testkit/polling"
 	"shoal/internal/testkit/s3server"
+	"shoal/internal/testkit/safety"
 	"shoal/peer/wire/adminapi"
 	"shoal/sim/lab"
 	"shoal/sim/lab/labtest"
@@ -331,7 +332,7 @@ func (o *turnover) hasAllRows(t *testing.T) {
 	t.Helper()
 	for service, rows := range o.users.rows() {
 		if missing := o.users.missing(t, service, rows); len(missing) > 0 {
-			t.Errorf("%s has lost the acknowledged rows %v", service, missing)
+			t.Error(safety.LostData.Errorf("%s has lost the acknowledged rows %v", service, missing))
 		}
 	}
 }
@@ -353,7 +354,7 @@ func (o *turnover) isRewoundTo(t *testing.T, backedUp map[string][]int) {
 	t.Helper()
 	for service, rows := range o.users.rows() {
 		if missing := o.users.missing(t, service, backedUp[service]); len(missing) > 0 {
-			t.Errorf("the backup of %s lacks the rows %v", service, missing)
+			t.Error(safety.LostData.Errorf("the backup of %s lacks the rows %v", service, missing))
 		}
 		if len(o.users.missing(t, service, rows[len(rows)-1:])) == 0 {
 			t.Errorf("%s still has its newest row, so nothing was restored", service)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"shoal/internal/cputime"
+	"shoal/internal/testkit/safety"
+	"shoal/sim/history"
 )
 
 var peerLog = slog.New(slog.DiscardHandler)
@@ -35,11 +37,22 @@ func play(t *testing.T, plan Plan) {
 		t.Errorf("seed %d: %v", plan.Seed, err)
 	}
 	for _, violation := range report.Violations {
-		t.Errorf("seed %d: %v", plan.Seed, violation)
+		t.Errorf("seed %d: %v", plan.Seed, marked(violation))
 	}
 	if report.Reads == 0 || report.Compared == 0 {
 		t.Errorf("seed %d: checkers had nothing to look at", plan.Seed)
 	}
+}
+
+// marked returns a violation as an error. It has the mark of package safety, unless its checker only limits how long something takes.
+func marked(v Violation) error {
+	switch v.Checker {
+	case "convergence", "recovery", "vip", "claims", "verdicts", history.CheckUndecided:
+		return errors.New(v.String())
+	case "identity", "capacity":
+		return safety.TwoWriters.Errorf("%v", v)
+	}
+	return safety.LostData.Errorf("%v", v)
 }
 
 // playFitting plays a plan with successive seeds until the replicas are placed as its fault needs, because the peers choose the placement. The fault

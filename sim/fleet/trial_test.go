@@ -56,7 +56,7 @@ func inTrial(t *testing.T, peers int, test func(*trial)) {
 			stop()
 			watchers.Wait()
 			for _, violation := range tr.run.report.Violations {
-				t.Error(violation)
+				t.Error(marked(violation))
 			}
 		}()
 		test(tr)

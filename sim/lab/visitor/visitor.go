@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"shoal/internal/sleep"
+	"shoal/internal/testkit/safety"
 	"shoal/peer/health/alerts"
 )
 
@@ -123,7 +124,7 @@ func (v *Visitor) Await(ctx context.Context, want Expectation) (Report, error) {
 	micros, err := strconv.ParseInt(started, 10, 64)
 	report.Database = max(0, time.UnixMicro(micros).Sub(seen.begun))
 	if lost := sets.New(acknowledged...).Delete(strings.Fields(notes)...); len(lost) > 0 {
-		err = fmt.Errorf("%d acknowledged writes are lost: %v", len(lost), sets.List(lost))
+		err = safety.LostData.Errorf("%d acknowledged writes are lost: %v", len(lost), sets.List(lost))
 	}
 	return report, errors.Join(err, seen.explained(want))
 }
