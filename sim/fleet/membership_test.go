@@ -140,9 +140,10 @@ var disturbances = []disturbance{
 	{name: "killed", peers: 3, run: func(t *trial, op operation) error { return atEachStep(t, op, true) }},
 }
 
-// byDefault are the cases of the fast tier: each operation, and each disturbance of three peers. The full tier sets SHOAL_FLEET_MEMBERSHIP=all.
+// byDefault are the cases of the slow tier. With TestLeaveWhileAHostFails, they have each operation, and each disturbance of three peers. The
+// full tier sets SHOAL_FLEET_MEMBERSHIP=all.
 var byDefault = []string{
-	"join/host down", "leave/host down", "leave/host fails midway", "leave/interrupted",
+	"join/host down", "leave/host down", "leave/interrupted",
 	"delete/election", "revoke/host just down", "set-trust/election", "recover/killed",
 }
 
@@ -158,6 +159,13 @@ func TestMembershipOperations(t *testing.T) {
 			t.Run(name, func(t *testing.T) { inTrial(t, d.peers, func(t *trial) { operate(t, op, d) }) })
 		}
 	}
+}
+
+// TestLeaveWhileAHostFails is the fast tier's case of TestMembershipOperations.
+func TestLeaveWhileAHostFails(t *testing.T) {
+	op := operations[slices.IndexFunc(operations, func(op operation) bool { return op.name == "leave" })]
+	d := disturbances[slices.IndexFunc(disturbances, func(d disturbance) bool { return d.name == "host fails midway" })]
+	inTrial(t, d.peers, func(t *trial) { operate(t, op, d) })
 }
 
 func operate(t *trial, op operation, d disturbance) {

@@ -114,7 +114,7 @@ func drawOrdeal(seed uint64) ordeal {
 //
 // SHOAL_FLEET_SEEDS=1-100 draws other ordeals than the first few.
 func TestRemediesNeverHurt(t *testing.T) {
-	for _, o := range ordeals {
+	for _, o := range ordeals[1:] {
 		t.Run(o.name, func(t *testing.T) { compareRemedies(t, o, 1) })
 	}
 	for _, seed := range seeds(t, 1, 2) {
@@ -122,6 +122,9 @@ func TestRemediesNeverHurt(t *testing.T) {
 		t.Run(o.name, func(t *testing.T) { compareRemedies(t, o, seed) })
 	}
 }
+
+// TestRemediesForADeadTunnel is the fast tier's case of TestRemediesNeverHurt.
+func TestRemediesForADeadTunnel(t *testing.T) { compareRemedies(t, ordeals[0], 1) }
 
 func compareRemedies(t *testing.T, o ordeal, seed uint64) {
 	t.Log(o)

@@ -41,13 +41,13 @@ var illnesses = []illness{
 // a guest, which leads nothing, and all hosts.
 func TestOneSickHost(t *testing.T) {
 	all := os.Getenv("SHOAL_FLEET_SICK") == "all"
-	run := func(name string, fast bool, test func(*trial)) {
-		if all || fast {
+	run := func(name string, byDefault bool, test func(*trial)) {
+		if all || byDefault {
 			t.Run(name, func(t *testing.T) { inTrial(t, 3, test) })
 		}
 	}
 	for _, ill := range illnesses {
-		run(ill.fault.Name+"/leader", ill.cause == health.TunnelDown, func(t *trial) { t.fallsIll(ill, Leader) })
+		run(ill.fault.Name+"/leader", false, func(t *trial) { t.fallsIll(ill, Leader) })
 		run(ill.fault.Name+"/follower", ill.cause == health.PacketLoss, func(t *trial) { t.fallsIll(ill, Follower) })
 		run(ill.fault.Name+"/guest", false, func(t *trial) { t.fallsIll(ill, Guests) })
 		if ill.cause != health.PacketLoss { // which makes leases expire too; TestOnlyOutliersAreActedOn has the rule
@@ -65,6 +65,12 @@ func TestOneSickHost(t *testing.T) {
 		t.must(t.Set(t.Context(), t.a, "guest-namespaces", "*"))
 		t.keepsPinnedSingleton(guestsOf(t.Machines())[0])
 	})
+}
+
+// TestLeaderWithABlockedTunnel is the fast tier's case of TestOneSickHost.
+func TestLeaderWithABlockedTunnel(t *testing.T) {
+	ill := illnesses[slices.IndexFunc(illnesses, func(ill illness) bool { return ill.cause == health.TunnelDown })]
+	inTrial(t, 3, func(t *trial) { t.fallsIll(ill, Leader) })
 }
 
 // warmUp waits until every tunnel probe has had a reply, and data shards are led by every peer.

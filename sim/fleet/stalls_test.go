@@ -45,6 +45,14 @@ func TestStalls(t *testing.T) {
 	}
 }
 
+// TestEachStallOnce is the fast tier's case of TestStalls. It has each fault, and each target.
+func TestEachStallOnce(t *testing.T) {
+	play(t, scripted(
+		expected(Pause, Leader, 15*time.Second), expected(DiskStall, Follower, 7*time.Second),
+		expected(Outage, All, 7*time.Second), expected(Starvation, Follower, 3*time.Second),
+	))
+}
+
 // leaderUnreachable drops only the packets between a follower and the meta leader.
 func leaderUnreachable() Step {
 	var leader *Machine

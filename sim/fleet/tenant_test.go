@@ -65,7 +65,7 @@ var tenantFaults = []tenantFault{
 // TestTenantOutlastsOthersFaults has a tenant do ordinary work during a fault that the tenant does not depend on, and again after every
 // surviving peer has restarted. Each result must show as soon as without a fault. Afterwards, the other namespaces must have lost nothing.
 //
-// The fast tier has one fault. SHOAL_FLEET_TENANT=all runs all of them, and SHOAL_FLEET_SEEDS=1-20 other seeds.
+// The slow tier has one fault. SHOAL_FLEET_TENANT=all runs all of them, and SHOAL_FLEET_SEEDS=1-20 other seeds.
 func TestTenantOutlastsOthersFaults(t *testing.T) {
 	for _, fault := range tenantFaults {
 		if os.Getenv("SHOAL_FLEET_TENANT") != "all" && fault.name != "shard without replicas" {
