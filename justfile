@@ -27,15 +27,15 @@ race:
 race-all *ARGS: preflight setup
     bash hack/test/race.sh {{ARGS}}
 
-# the fast tier: every package, the simulations and a few labs; installs the Debian packages that it lists (root)
+# the fast tier: every package, short simulations and a few labs; installs the Debian packages that it lists (root)
 test *ARGS: preflight setup
     bash hack/test/run.sh {{ARGS}}
 
-# the slow tier: the other labs, and upgrades from the last release; `--minutes 30` runs the most urgent that fit (root)
+# the slow tier: the other labs and simulations; `--changed`: those that cover a change; `--minutes 30`: those that have waited longest (root)
 test-slow *ARGS: preflight setup
     bash hack/test/run.sh --slow {{ARGS}}
 
-# lint and all tiers, with the older releases and the fleet's planted bugs; continues where it stopped; run it before a release (root)
+# lint and all tiers, with the fleet's planted bugs; retries nothing; continues where it stopped; run it before a release (root)
 test-all: preflight shim lint
     bash hack/test/run.sh --all
 

@@ -1,4 +1,5 @@
 # Lint, the fast and slow tiers, and the vulnerability scan, in parallel. The release workflow calls this one.
+# As in .ci/run, a change runs only the slow tests that cover it. The weekly run and a release run all.
 name: Test
 
 on:
@@ -46,11 +47,20 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: just "$RECIPE"
+      - run: |
+          if [ "$RECIPE" = test-slow ] && git cat-file -e "$SHOAL_TEST_BASE^{commit}" 2>/dev/null; then set -- --changed; fi
+          just "$RECIPE" "$@"
         env:
           RECIPE: ${{ matrix.recipe }}
-      - name: Keep the logs of a failed run
-        if: failure()
+          SHOAL_TEST_BASE: ${{ github.ref_type != 'tag' && (github.event.pull_request.base.sha || github.event.before) || '' }}
+      - name: Report flaky tests
+        # They fail only a release.
+        run: |
+          git diff --exit-code hack/test/flakes.txt && exit
+          echo "::warning file=hack/test/flakes.txt::A test has failed and then passed: commit its line, and find the cause"
+          [ "$GITHUB_REF_TYPE" != tag ]
+      - name: Keep the logs of failed and flaky tests
+        if: always()
         uses: actions/upload-artifact@v6
         with:
           name: logs-${{ matrix.recipe }}

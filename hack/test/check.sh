@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests every package that needs no privileges, as any user. `hack/test/check.sh --race` adds the race detector, which needs a C compiler.
+# Runs the fast tests that need no privileges, as any user. `hack/test/check.sh --race` adds the race detector, which needs a C compiler.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export CGO_ENABLED=0
@@ -14,5 +14,5 @@ bash hack/build/console.sh
 packages=$(all_packages | grep -vxFf <(sed -n 's|^\([a-z][^ ]*\).*|shoal/\1|p' hack/test/privileged.txt))
 compile "${flags[@]}" $packages
 begin $mode
-go_test $mode "${flags[@]}" $packages
+only_fast=true go_test $mode "${flags[@]}" $packages
 verdict

@@ -24,7 +24,7 @@ begin search
 for ((; rounds > 0; rounds--, seed++)); do
     echo "search: seed $seed"
     with_seed "$seed" go_test "seed-$seed" $packages
-    failed_tests "$logs/seed-$seed.log" | while read -r found; do
+    "$suite" failed "$logs/seed-$seed.log" | while read -r found; do
         grep -qxF "$found $seed" hack/test/seeds.txt || echo "$found $seed" >>hack/test/seeds.txt
         echo "search: hack/test/seeds.txt has $found $seed; commit that line with the fix"
     done

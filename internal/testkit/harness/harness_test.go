@@ -2,6 +2,7 @@ package harness
 
 import (
 	"errors"
+	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,8 +13,7 @@ import (
 )
 
 // stubGo lists three packages, of which shoal/one compiles quickly. Its `go test` runs $ON_TEST, in which `results PATTERN` reports a pass for
-// the packages that match. Its `go build` writes a suite command that runs $ON_SUITE. Both append their arguments to the file $TMPDIR/calls.
-// Its `go build -race` writes a peer that runs $ON_PEER.
+// the packages that match. Its `go build` writes stubSuite. Both append their arguments to the file $TMPDIR/calls. Its `go build -race` writes a peer that runs $ON_PEER.
 const stubGo = `#!/usr/bin/env bash
 args=("$@")
 results() { printf '%s\n' "${args[@]}" | grep -E "^shoal/$1" | while read -r p; do printf -- '--- PASS: TestA (0.00s)\nok  \t%s\t1s\n' "$p"; done; }
@@ -21,10 +21,36 @@ case "$1 $2 $3" in
 "list -test -f") printf '%s\n' 'shoal/one.test fmt ' 'shoal/two.test fmt k8s.io/api/core/v1 ' ;;
 list*) printf 'shoal/%s\n' one two sim ;;
 "build -race"*) echo 'eval "$ON_PEER"' | install -D /dev/stdin .tools/race/peer ;;
-build*) mkdir -p .tools; echo 'echo "suite $*" >>"$TMPDIR/calls"; eval "$ON_SUITE"' | install /dev/stdin "$3" ;;
+build*) install -D stub-suite "$3" ;;
 test*) echo "go test $(printf '%s\n' "$@" | grep ^shoal/ | xargs)" >>"$TMPDIR/calls"; eval "$ON_TEST" ;;
 esac
 `
+
+// stubSuite selects one lab, and runs $ON_SUITE in its place. The real command judges the logs.
+const stubSuite = `#!/usr/bin/env bash
+echo "suite $*" >>"$TMPDIR/calls"
+case $1 in
+select) echo TestLab ;;
+run) eval "$ON_SUITE" ;;
+*) exec "$REAL_SUITE" "$@" ;;
+esac
+`
+
+// TestMain builds the command suite for stubSuite.
+func TestMain(m *testing.M) {
+	dir, err := os.MkdirTemp("", "shoal-harness-")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	suite := filepath.Join(dir, "suite")
+	out, err := exec.Command("go", "build", "-o", suite, "../suite").CombinedOutput()
+	// CI's settings for the real run are not for the runs of these tests.
+	if err := errors.Join(err, os.Setenv("REAL_SUITE", suite), os.Unsetenv("SHOAL_TEST_BASE"), os.Unsetenv("SHOAL_TEST_DEADLINE")); err != nil {
+		log.Panicf("%v\n%s", err, out)
+	}
+	m.Run()
+}
 
 // checkout copies the scripts under test into a directory where go is a stub and nothing is installed or built.
 func checkout(t *testing.T) string {
@@ -33,7 +59,9 @@ func checkout(t *testing.T) string {
 	if err := os.CopyFS(filepath.Join(dir, "hack"), os.DirFS("../../../hack")); err != nil {
 		t.Fatal(err)
 	}
-	stubs := map[string]string{"go": stubGo, "hack/test/seeds.txt": "", "git": "#!/bin/sh\n[ $1 != diff ] || echo $EDIT\n"}
+	stubs := map[string]string{
+		"go": stubGo, "stub-suite": stubSuite, "hack/test/seeds.txt": "", "git": "#!/bin/sh\n[ $1 != diff ] || echo $EDIT\n",
+	}
 	for _, script := range []string{"tools/setup.sh", "test/downloads.sh", "test/build-all.sh", "build/console.sh", "build/embedded.sh"} {
 		stubs["hack/"+script] = ""
 	}
@@ -95,10 +123,11 @@ func indent(out []byte) []byte { return regexp.MustCompile(`(?m)^`).ReplaceAll(o
 func TestTiers(t *testing.T) {
 	dir := checkout(t)
 	for line, want := range map[string]string{
-		"test/run.sh":                    `(?s)^go test shoal/one\n.*go test shoal/two\n.*suite run -tiers fast -except`,
-		"test/run.sh --turn 3":           `(?s)^go test shoal/one\n.*suite run -tiers fast,slow -turn 3 `,
-		"test/run.sh --slow --minutes 0": `^suite run -tiers slow -until \d{10} .*\n$`,
-		"test/run.sh --all":              `suite run -tiers fast,slow,full -except`,
+		"test/run.sh":                    `(?s)^suite select -tiers fast -except \S+\ngo test shoal/one\n.*go test shoal/two\n.*suite run -until 0 .* -retry `,
+		"test/run.sh --turn 3":           `(?s)^suite select -tiers fast,slow .* -turn 3\ngo test shoal/one\n.*suite run `,
+		"test/run.sh --slow --minutes 0": `^suite select -tiers slow .* -rotate \S+\nsuite run -until \d{10} .* TestLab\n.* -retry \S+\n$`,
+		"test/run.sh --slow --changed":   `^suite select -tiers slow .* -changed \S+\nsuite run -until 0 .* TestLab\n.* -retry \S+\n$`,
+		"test/run.sh --all":              `(?s)^suite select -tiers fast,slow,full .*suite verdict -name test-full -seconds \d+ /`,
 	} {
 		tmp := t.TempDir()
 		out, err := runScript(t, dir, tmp, line, "ON_TEST=results .", "ON_SUITE=echo 'not run, for lack of time: TestB'")
@@ -135,6 +164,19 @@ func TestFailedBuildFailsTheRun(t *testing.T) {
 	}
 	if out, err := runScript(t, dir, t.TempDir(), "test/run.sh", "ON_TEST=results ."); err == nil {
 		t.Errorf("the run passes without its tools:\n%s", indent(out))
+	}
+}
+
+func TestSlowBuildsEndInTime(t *testing.T) {
+	dir := checkout(t)
+	// The stub of timeout reports its limit, and the build fails long before that.
+	stub(t, dir, map[string]string{"timeout": `echo "limit $3"; shift 3; exec "$@"`, "hack/test/build-all.sh": "exit 1"})
+	out, err := runScript(t, dir, t.TempDir(), "test/run.sh --slow --changed --minutes 100")
+	if err == nil || !regexp.MustCompile(`limit (6000|5\d\d\d)\n`).Match(out) {
+		t.Errorf("want a limit for the builds, and their failure: %v\n%s", err, indent(out))
+	}
+	if out, err := runScript(t, dir, t.TempDir(), "test/run.sh --slow --changed --minutes 0"); err != nil {
+		t.Errorf("without time, it builds: %v\n%s", err, indent(out))
 	}
 }
 

@@ -40,9 +40,14 @@ func shell(t *testing.T, dir, line, failure string) {
 	}
 }
 
+const commitAll = "git add .; git -c user.name=test -c user.email=test@example.test commit -qm test"
+
 func TestReleaseNeedsACleanCommit(t *testing.T) {
-	dir := tree(t, map[string]string{"peer/maintenance/upgrade/program.go": "const Release = \"0.5\"\n", ".gitignore": "/dist/\n"})
-	shell(t, dir, "git init -q; git add .; git -c user.name=test -c user.email=test@example.test commit -qm test; mkdir dist; touch dist/old", "")
+	dir := tree(t, map[string]string{
+		"peer/maintenance/upgrade/program.go": "const Release = \"0.5\"\n", ".gitignore": "/dist/\n",
+		"hack/test/flakes.txt": "# none\n\n",
+	})
+	shell(t, dir, "git init -q; "+commitAll+"; mkdir dist; touch dist/old", "")
 	for _, step := range []struct{ change, failure string }{
 		{"true", ""},
 		{"touch new.go", "?? new.go"},
@@ -50,6 +55,7 @@ func TestReleaseNeedsACleanCommit(t *testing.T) {
 		{"git rm -qf new.go; echo >>.gitignore", " M .gitignore"},
 		{"git checkout -q .gitignore; git tag v0.50.0", "the tag must be v0.5.PATCH"},
 		{"git tag -d v0.50.0; git tag v0.5.1", ""},
+		{"echo mesh:TestA >>hack/test/flakes.txt; " + commitAll, "hack/test/flakes.txt:\nmesh:TestA"},
 	} {
 		shell(t, dir, step.change+"; bash hack/release/releasable.sh", step.failure)
 	}

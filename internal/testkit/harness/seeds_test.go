@@ -1,7 +1,6 @@
 package harness
 
 import (
-	"regexp"
 	"strings"
 	"testing"
 )
@@ -22,18 +21,5 @@ func TestSearchFindBecomesAFixedCase(t *testing.T) {
 		if (err != nil) != (step.failure != "") || !strings.Contains(string(out), step.failure) {
 			t.Fatalf("%+v: %v\n%s", step, err, indent(out))
 		}
-	}
-}
-
-func TestFailureIsRepeatedAndStillFails(t *testing.T) {
-	tmp := t.TempDir()
-	out, err := runScript(t, checkout(t), tmp, "test/run.sh",
-		`ON_TEST=results .; [[ $* != *shoal/two* ]] || printf -- '--- FAIL: TestB (0s)\nFAIL\tshoal/two\t1s\n'`,
-		`ON_SUITE=if [ $1 = run ]; then printf 'FAIL\tshoal/e2e/TestC/d\t1s\n'; else printf 'ok  \ttwo:TestB\t0 of 10 runs failed\n'; fi`)
-	if err == nil || !strings.Contains(string(out), "repeated two:TestB\t0 of 10 runs failed") {
-		t.Errorf("want the rate and a failure: %v\n%s", err, indent(out))
-	}
-	if calls := takeCalls(t, tmp); !regexp.MustCompile(`suite stress .* shoal/e2e:TestC/d shoal/two:TestB\n`).MatchString(calls) {
-		t.Errorf("the failed tests are not repeated:\n%s", calls)
 	}
 }

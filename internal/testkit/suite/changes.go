@@ -78,11 +78,14 @@ func touchedTests(before, after declarations) []string {
 // changedTests returns DIRECTORY:TEST for each test that the work tree has added or touched since a commit. A change in testdata touches all
 // tests of its package, except in e2e.
 func changedTests(since string) (specs []string, err error) {
-	since = cmp.Or(since, baseCommit())
-	if git("rev-parse", "--quiet", "--verify", since+"^{commit}") == "" {
+	since = cmp.Or(since, branchBase())
+	if commitOf(since) == "" {
 		return nil, fmt.Errorf("%s is not a commit of this clone: choose one with --since", since)
 	}
-	changed := strings.Split(git("diff", "--name-only", since, "--")+"\n"+git("ls-files", "--others", "--exclude-standard"), "\n")
+	changed, err := changedFiles(since)
+	if err != nil {
+		return nil, err
+	}
 	dirs := map[string]bool{}
 	for _, path := range changed {
 		switch dir, _, isData := strings.Cut(path, "/testdata/"); {

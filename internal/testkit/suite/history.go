@@ -5,64 +5,50 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 )
 
-// historyFile has a line "TEST COMMIT UNIX-TIME" for each pass on this machine. It only orders tests, so a missing or damaged file is no error.
+// historyFile has a line "TEST UNIX-TIME" for each pass on this machine. It only orders tests, so a missing or damaged file is no error.
 type historyFile string
 
-func (h historyFile) add(name string) error {
-	file, err := os.OpenFile(string(h), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+func (h historyFile) add(t test) error {
+	return appendLine(string(h), fmt.Sprint(t, " ", time.Now().Unix()))
+}
+
+// read returns the Unix time of each test's last pass.
+func (h historyFile) read() map[string]int64 {
+	passes := map[string]int64{}
+	text, _ := os.ReadFile(string(h))
+	for _, fields := range rows(string(text)) {
+		passes[fields[0]], _ = strconv.ParseInt(fields[len(fields)-1], 10, 64)
+	}
+	return passes
+}
+
+// byWait orders a rotation: first the tests that have never passed on this machine, then those whose last pass is oldest.
+func byWait(tests []test, passes map[string]int64) []test {
+	oldest := func(a, b test) int { return cmp.Compare(passes[a.String()], passes[b.String()]) }
+	return gatherAloneNearby(slices.SortedStableFunc(slices.Values(tests), oldest))
+}
+
+// rows returns the fields of each line that is neither empty nor a comment.
+func rows(text string) (all [][]string) {
+	for line := range strings.Lines(text) {
+		if fields := strings.Fields(line); len(fields) > 0 && !strings.HasPrefix(fields[0], "#") {
+			all = append(all, fields)
+		}
+	}
+	return all
+}
+
+func appendLine(path, line string) error {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintln(file, name, cmp.Or(git("rev-parse", "HEAD"), "unknown"), time.Now().Unix())
+	_, err = fmt.Fprintln(file, line)
 	return errors.Join(err, file.Close())
-}
-
-// read returns the last pass of each test. For a test without a pass at a known commit, the changes are those since baseCommit.
-func (h historyFile) read(tests []test) map[string]lastPass {
-	commits := map[string]string{}
-	times := map[string]time.Time{}
-	text, _ := os.ReadFile(string(h))
-	for line := range strings.Lines(string(text)) {
-		var name, commit string
-		var at int64
-		if _, err := fmt.Sscan(line, &name, &commit, &at); err == nil {
-			commits[name] = commit
-			times[name] = time.Unix(at, 0)
-		}
-	}
-	base := baseCommit()
-	history := map[string]lastPass{}
-	for _, t := range tests {
-		since := cmp.Or(git("rev-parse", "--quiet", "--verify", commits[t.name]+"^{commit}"), base)
-		history[t.name] = lastPass{at: times[t.name], changed: strings.Split(git("diff", "--name-only", since, "--"), "\n")}
-	}
-	return history
-}
-
-// baseCommit is where this branch left origin's main, or the previous commit on main itself.
-func baseCommit() string {
-	if base := git("merge-base", "HEAD", "origin/main"); base != "" && base != git("rev-parse", "HEAD") {
-		return base
-	}
-	return "HEAD~1"
-}
-
-func commitCount() int {
-	count, _ := strconv.Atoi(git("rev-list", "--count", "HEAD")) // 0 outside a clone
-	return count
-}
-
-// git returns the output of a git command, or "" if the command fails.
-func git(args ...string) string {
-	out, err := exec.Command("git", args...).Output()
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(out))
 }

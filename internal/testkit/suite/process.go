@@ -6,15 +6,44 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
+
+const (
+	// labsBinary is the test binary of package e2e. hack/test/build-all.sh builds it, with the tools of labs.
+	labsBinary = ".tools/e2e/e2e.test"
+	// packageTimeout is how long the tests of a package may run before they count as hung.
+	packageTimeout = 85 * time.Minute
+)
+
+// link links the test binary of the package in dir.
+func link(ctx context.Context, dir, binary string) error {
+	if out, err := exec.CommandContext(ctx, "bash", "hack/test/build-package.sh", dir, binary).CombinedOutput(); err != nil {
+		return fmt.Errorf("build: %w\n%s", err, out)
+	}
+	return nil
+}
+
+// binaries has the paths of test binaries, by the directory of their package.
+type binaries map[string]string
+
+func (b binaries) add(dir string) error {
+	switch {
+	case dir == labs:
+		b[dir] = labsBinary
+	case b[dir] == "":
+		binary := filepath.Join(".tools/tests", dir+".test")
+		if err := link(context.Background(), dir, binary); err != nil {
+			return err
+		}
+		b[dir] = binary
+	}
+	return nil
+}
 
 // run runs the target once. The tools of labs must have been built.
 func (t target) run(ctx context.Context, binary string, timeout time.Duration, env []string, flags ...string) (output string, err error) {
@@ -57,37 +86,4 @@ func checkOutput(output string, tests ...string) error {
 		}
 	}
 	return nil
-}
-
-// measure runs a command, prints the CPU time of all its descendants, and returns its exit status. As a subreaper it also counts the daemons
-// and containers that outlive their parents.
-func measure(args []string) (status int, err error) {
-	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
-		return 0, fmt.Errorf("become a subreaper: %w", err)
-	}
-	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT)
-	child, err := os.StartProcess(args[0], args, &os.ProcAttr{Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}})
-	if err != nil {
-		return 0, err
-	}
-	go func() {
-		for received := range signals {
-			_ = child.Signal(received) // it may have exited
-		}
-	}()
-	var cpu time.Duration
-	var exit unix.WaitStatus
-	for pid := 0; pid != child.Pid; {
-		var usage unix.Rusage
-		if pid, err = unix.Wait4(-1, &exit, 0, &usage); err != nil && !errors.Is(err, unix.EINTR) {
-			return 0, fmt.Errorf("wait for %s: %w", args[0], err)
-		}
-		cpu += time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
-	}
-	fmt.Printf("CPU\t%.1fs\n", cpu.Seconds())
-	if exit.Signaled() {
-		return 0, fmt.Errorf("%s: %s", args[0], exit.Signal())
-	}
-	return exit.ExitStatus(), nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -15,13 +16,13 @@ import (
 type scheduler struct {
 	// width is how many slots there are. Most tests take one.
 	width int
-	// deadline is when the last test should have ended; zero if there is none. A test that has begun is never cut off.
+	// deadline is when the last test and its retry should have ended; zero if there is none.
 	deadline time.Time
 	run      func(test) (output string, err error)
 	out      io.Writer
 
-	mu     sync.Mutex
-	failed []string
+	mu              sync.Mutex
+	running, failed []test
 }
 
 // runAll starts the tests in their order, and names those for which no time was left. It returns an error if a test has failed.
@@ -31,7 +32,7 @@ func (s *scheduler) runAll(tests []test) error {
 	var left []string
 	for _, t := range tests {
 		if !s.fits(t) {
-			left = append(left, t.name)
+			left = append(left, t.String())
 			continue
 		}
 		weight := s.weight(t)
@@ -40,9 +41,12 @@ func (s *scheduler) runAll(tests []test) error {
 		}
 		if !s.fits(t) { // it had to wait
 			slots.Release(weight)
-			left = append(left, t.name)
+			left = append(left, t.String())
 			continue
 		}
+		s.mu.Lock()
+		s.running = append(s.running, t)
+		s.mu.Unlock()
 		running.Go(func() {
 			s.report(t)
 			slots.Release(weight)
@@ -53,7 +57,7 @@ func (s *scheduler) runAll(tests []test) error {
 		fmt.Fprintf(s.out, "not run, for lack of time (%d of %d): %s\n", len(left), len(tests), strings.Join(left, " "))
 	}
 	if len(s.failed) > 0 {
-		return fmt.Errorf("failed: %s", strings.Join(s.failed, " "))
+		return fmt.Errorf("failed: %v", s.failed)
 	}
 	return nil
 }
@@ -69,8 +73,19 @@ func (s *scheduler) weight(t test) int64 {
 	return 1
 }
 
+// fits reports whether a test that starts now leaves time for the retries: those of all failed tests, and that of the longest test that may
+// still fail.
 func (s *scheduler) fits(t test) bool {
-	return s.deadline.IsZero() || t.expected <= time.Until(s.deadline)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	retries := t.expected
+	for _, other := range s.running {
+		retries = max(retries, other.expected)
+	}
+	for _, other := range s.failed {
+		retries += other.expected
+	}
+	return s.deadline.IsZero() || t.expected+retries <= time.Until(s.deadline)
 }
 
 func (s *scheduler) report(t test) {
@@ -79,8 +94,9 @@ func (s *scheduler) report(t test) {
 	took := time.Since(begun).Seconds()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.running = slices.DeleteFunc(s.running, func(other test) bool { return other.String() == t.String() })
 	if err != nil {
-		s.failed = append(s.failed, t.name)
+		s.failed = append(s.failed, t)
 		fmt.Fprintf(s.out, "%s\nFAIL\t%s\t%.1fs\t%v\n", output, t.result(), took, err)
 		return
 	}

@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-func TestSchedulerKeepsTheDeadline(t *testing.T) {
+// Late fails at second 50. Until then, a test that starts must leave time for the longest retry, and afterwards also for that of Late.
+func TestSchedulerLeavesTimeForRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begun := time.Now()
 		var mu sync.Mutex
@@ -24,30 +25,39 @@ func TestSchedulerKeepsTheDeadline(t *testing.T) {
 			mu.Unlock()
 			time.Sleep(one.expected)
 			if one.name == "Late" {
-				time.Sleep(time.Hour)
 				return "", errors.New("exit status 1")
 			}
 			return "", nil
 		}}
-		err := s.runAll(parsed(t, `slow A 10 shared
-			slow B 30 shared
-			slow C 10 shared
-			slow Alone 20 alone
-			slow Long 51 shared
-			slow Late 50 shared
-			slow D 40 shared
-			slow Waited 20 shared`))
+		err := s.runAll(parsed(t, `slow Long 51 shared
+			slow A 10 shared
+			slow B 5 shared
+			slow Alone 10 alone
+			slow Late 30 shared
+			slow C 25 shared
+			slow Waited 26 shared
+			slow D 10 shared
+			slow AfterFailure 11 shared
+			slow E 10 shared`))
 		slices.Sort(starts)
-		if got, want := strings.Join(starts, " "), "A@0 Alone@30 B@0 C@10 D@50 Late@50"; got != want {
+		if got, want := strings.Join(starts, " "), "A@0 Alone@10 B@0 C@20 D@45 E@50 Late@20"; got != want {
 			t.Errorf("the tests start at %s, want %s", got, want)
 		}
 		if err == nil || !strings.Contains(out.String(), "FAIL\tshoal/e2e/Late\t") {
-			t.Errorf("a test that fails after the deadline does not count: %v", err)
+			t.Errorf("a failed test does not count: %v", err)
 		}
-		if !strings.Contains(out.String(), "not run, for lack of time (2 of 8): Long Waited\n") {
+		if !strings.Contains(out.String(), "not run, for lack of time (3 of 10): Long Waited AfterFailure\n") {
 			t.Errorf("the output does not name what was left out: %q", &out)
 		}
 	})
+}
+
+func TestDeadlineShortensTheTimeout(t *testing.T) {
+	for most, want := range map[time.Duration]string{time.Hour: "10m", time.Minute: "1m0s", -time.Minute: "1ms"} {
+		if got := withTimeoutAtMost([]string{"a.test", "-test.timeout=10m"}, most); got[len(got)-1] != "-test.timeout="+want {
+			t.Errorf("with %s left: %v", most, got)
+		}
+	}
 }
 
 func TestHeavyTestsTakeTwoSlots(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"runtime"
@@ -14,7 +13,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -77,7 +75,7 @@ func selectTargets(args []string, since string) ([]target, error) {
 	if err != nil {
 		return nil, err
 	}
-	tiers, err := readTiers()
+	tiers, err := readTiers(".")
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +89,7 @@ func hog(ctx context.Context) {
 }
 
 func (s *stress) runAll(ctx context.Context, targets []target, width int) {
-	s.linkLabs = sync.OnceValues(func() (string, error) { return s.link(ctx, labs, ".tools/e2e/e2e.test") })
+	s.linkLabs = sync.OnceValues(func() (string, error) { return s.link(ctx, labs, labsBinary) })
 	var group errgroup.Group
 	group.SetLimit(width)
 	for _, t := range targets {
@@ -128,10 +126,7 @@ func (s *stress) report(ctx context.Context, t target) {
 func (s *stress) link(ctx context.Context, dir, binary string) (string, error) {
 	s.linking.Lock()
 	defer s.linking.Unlock()
-	if out, err := exec.CommandContext(ctx, "bash", "hack/test/build-package.sh", dir, binary).CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build: %w\n%s", err, out)
-	}
-	return filepath.Abs(binary)
+	return binary, link(ctx, dir, binary)
 }
 
 func (s *stress) repeat(ctx context.Context, t target) (result tally, err error) {
@@ -148,7 +143,7 @@ func (s *stress) repeat(ctx context.Context, t target) (result tally, err error)
 	}
 	return repeat(ctx, s.short, s.long, func(n int) (string, error) {
 		env, flags := s.variation(n)
-		output, err := t.run(ctx, binary, 85*time.Minute, env, flags...)
+		output, err := t.run(ctx, binary, packageTimeout, env, flags...)
 		if err != nil {
 			log := fmt.Sprintf("%s with %v %v: %v\n%s", t, env, flags, err, output)
 			err = errors.Join(err, os.WriteFile(fmt.Sprintf("%s.%d.log", prefix, n), []byte(log), 0o644))

@@ -61,8 +61,8 @@ func targetsOf(specs []string, tiers []test) (targets []target, err error) {
 	byDir := map[string][]string{}
 	for _, spec := range slices.Compact(slices.Sorted(slices.Values(specs))) {
 		dir, name, _ := strings.Cut(spec, ":")
-		if dir == labs && name != "" && !slices.ContainsFunc(tiers, func(t test) bool { return t.name == name }) {
-			return nil, fmt.Errorf("hack/test/tiers.txt has no %s", name)
+		if dir == labs && name != "" && !slices.ContainsFunc(tiers, func(t test) bool { return t.String() == name }) {
+			return nil, fmt.Errorf("%s has no %s", tiersFile, name)
 		}
 		byDir[dir] = append(byDir[dir], name)
 	}
@@ -76,8 +76,9 @@ func targetsOf(specs []string, tiers []test) (targets []target, err error) {
 		}
 	}
 	for _, t := range byDuration(tiers) {
-		if slices.Contains(byDir[labs], t.name) || t.tier == fast && slices.Contains(byDir[labs], "") {
-			targets = append(targets, target{dir: labs, tests: []string{t.name}, except: t.except, alone: t.alone})
+		wanted := slices.Contains(byDir[labs], t.name) || (t.tier == fast && slices.Contains(byDir[labs], ""))
+		if t.dir == labs && wanted {
+			targets = append(targets, t.target())
 		}
 	}
 	return targets, nil

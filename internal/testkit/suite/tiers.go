@@ -3,12 +3,16 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 )
+
+const tiersFile = "hack/test/tiers.txt"
 
 // The tiers; hack/test/tiers.txt says which command runs which.
 const (
@@ -26,21 +30,41 @@ const turns = 4
 // test is one line of hack/test/tiers.txt.
 type test struct {
 	tier string
-	// name is that of a test or subtest of package e2e.
-	name     string
-	expected time.Duration
+	// name is that of a test or subtest of the package in dir.
+	dir, name string
+	expected  time.Duration
 	// alone is set if other clusters on the machine would make the test fail.
 	alone bool
 	// heavy is set if the test needs more than three minutes of CPU. It counts as two tests.
 	heavy bool
-	// covers are prefixes of the paths whose changes make the test urgent.
+	// covers are prefixes of the paths whose changes select the test.
 	covers []string
 	// except are the test's subtests that have lines of their own.
 	except []string
 }
 
 // result is the name under which a test is reported, like a package in the output of `go test`.
-func (t test) result() string { return "shoal/e2e/" + t.name }
+func (t test) result() string { return "shoal/" + t.dir + "/" + t.name }
+
+// String returns the test's name in hack/test/tiers.txt.
+func (t test) String() string { return strings.TrimPrefix(t.dir+":"+t.name, labs+":") }
+
+func (t test) target() target {
+	return target{dir: t.dir, tests: []string{t.name}, except: t.except, alone: t.alone}
+}
+
+// timeout is how long the test may run before it counts as hung.
+func (t test) timeout() time.Duration { return 2*t.expected + 15*time.Minute }
+
+// listedIn returns the tests of the package in dir that have a line, and whose names begin with prefix.
+func listedIn(all []test, dir, prefix string) (names []string) {
+	for _, t := range all {
+		if t.dir == dir && strings.HasPrefix(t.name, prefix) {
+			names = append(names, t.name)
+		}
+	}
+	return names
+}
 
 // pattern matches exactly these tests in -test.run and -test.skip.
 func pattern(names ...string) string {
@@ -51,6 +75,19 @@ func pattern(names ...string) string {
 	return strings.Join(each, "|")
 }
 
+// readTiers reads hack/test/tiers.txt of the checkout in root.
+func readTiers(root string) ([]test, error) {
+	text, err := os.ReadFile(filepath.Join(root, tiersFile))
+	if err != nil {
+		return nil, err
+	}
+	all, err := parseTiers(string(text))
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", tiersFile, err)
+	}
+	return all, nil
+}
+
 func parseTiers(text string) ([]test, error) {
 	var all []test
 	for n, line := range strings.Split(text, "\n") {
@@ -59,26 +96,26 @@ func parseTiers(text string) ([]test, error) {
 			continue
 		}
 		if len(fields) < 4 || !slices.Contains([]string{fast, slow, full}, fields[0]) || !slices.Contains(modes, fields[3]) {
-			return nil, fmt.Errorf("line %d: want fast|slow|full TEST SECONDS shared|heavy|alone [PATH...]", n+1)
+			return nil, fmt.Errorf("line %d: want fast|slow|full [DIRECTORY:]TEST SECONDS shared|heavy|alone [PATH...]", n+1)
 		}
 		seconds, err := strconv.ParseUint(fields[2], 10, 16)
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", n+1, err)
 		}
-		if slices.ContainsFunc(all, func(t test) bool { return t.name == fields[1] }) {
+		if slices.ContainsFunc(all, func(t test) bool { return t.String() == fields[1] }) {
 			return nil, fmt.Errorf("line %d: %s is listed twice", n+1, fields[1])
 		}
+		dir, name, elsewhere := strings.Cut(fields[1], ":")
+		if !elsewhere {
+			dir, name = labs, fields[1]
+		}
 		all = append(all, test{
-			tier: fields[0], name: fields[1], expected: time.Duration(seconds) * time.Second,
+			tier: fields[0], dir: dir, name: name, expected: time.Duration(seconds) * time.Second,
 			alone: fields[3] == "alone", heavy: fields[3] == "heavy", covers: fields[4:],
 		})
 	}
-	for i := range all {
-		for _, other := range all {
-			if strings.HasPrefix(other.name, all[i].name+"/") {
-				all[i].except = append(all[i].except, other.name)
-			}
-		}
+	for i, t := range all {
+		all[i].except = listedIn(all, t.dir, t.name+"/")
 	}
 	return all, nil
 }
@@ -99,33 +136,12 @@ func byDuration(tests []test) []test {
 	return gatherAlone(slices.SortedStableFunc(slices.Values(tests), longest))
 }
 
-// lastPass is what is known of a test on this machine.
-type lastPass struct {
-	// at is zero if the test has never passed here.
-	at time.Time
-	// changed are the files that have changed since.
-	changed []string
-}
-
-// byPriority orders a run with a deadline: first the tests that cover a changed file, then the others. In both groups, the test that has
-// waited longest comes first. Tests that have never passed here take turns by offset.
-func byPriority(tests []test, history map[string]lastPass, offset int) []test {
-	var urgent, others []test
-	for i := range tests {
-		t := tests[(i+offset)%len(tests)]
-		covered := func(file string) bool {
-			return slices.ContainsFunc(t.covers, func(prefix string) bool { return strings.HasPrefix(file, prefix) })
-		}
-		if slices.ContainsFunc(history[t.name].changed, covered) {
-			urgent = append(urgent, t)
-		} else {
-			others = append(others, t)
-		}
+// gatherAloneNearby orders a run that may not reach its last tests. It is gatherAlone within each six tests, so that none loses its rank.
+func gatherAloneNearby(tests []test) (ordered []test) {
+	for nearby := range slices.Chunk(tests, 6) {
+		ordered = append(ordered, gatherAlone(nearby)...)
 	}
-	oldest := func(a, b test) int { return history[a.name].at.Compare(history[b.name].at) }
-	slices.SortStableFunc(urgent, oldest)
-	slices.SortStableFunc(others, oldest)
-	return slices.Concat(gatherAlone(urgent), gatherAlone(others))
+	return ordered
 }
 
 // gatherAlone moves the tests that run alone to the start, if one of them is first, or else to the end. Each of them would otherwise leave

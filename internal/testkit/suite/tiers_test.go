@@ -1,11 +1,11 @@
 package main
 
 import (
+	"errors"
 	"go/ast"
 	"go/build"
 	"go/parser"
 	"go/token"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -26,17 +26,17 @@ func parsed(t *testing.T, text string) []test {
 
 func listed(t *testing.T) []test {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, "hack/test/tiers.txt"))
+	all, err := readTiers(root)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return parsed(t, string(text))
+	return all
 }
 
 func names(tests []test) string {
 	var all []string
 	for _, t := range tests {
-		all = append(all, t.name)
+		all = append(all, t.String())
 	}
 	return strings.Join(all, " ")
 }
@@ -70,17 +70,30 @@ func e2eTests(t *testing.T) map[string]bool {
 	return parallel
 }
 
+func declaresTest(t *testing.T, dir, name string) bool {
+	t.Helper()
+	files, err := declaringFiles(filepath.Join(root, dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files[name] != ""
+}
+
 func TestEveryTestHasATier(t *testing.T) {
 	all := listed(t)
 	parallel := e2eTests(t)
 	for name := range parallel {
-		if !slices.ContainsFunc(all, func(one test) bool { return one.name == name }) {
+		if !slices.ContainsFunc(all, func(one test) bool { return one.String() == name }) {
 			t.Errorf("hack/test/tiers.txt lacks %s", name)
 		}
 	}
 	for _, one := range all {
 		top, _, _ := strings.Cut(one.name, "/")
-		if shares, exists := parallel[top]; !exists {
+		if one.dir != labs {
+			if !declaresTest(t, one.dir, top) {
+				t.Errorf("hack/test/tiers.txt names %s, which does not exist", one)
+			}
+		} else if shares, exists := parallel[top]; !exists {
 			t.Errorf("hack/test/tiers.txt names %s, which is no test of e2e", top)
 		} else if shares == one.alone {
 			t.Errorf("%s: a test runs alone exactly if it does not call t.Parallel", one.name)
@@ -116,6 +129,10 @@ func TestParseTiers(t *testing.T) {
 	if got, want := pattern(all[0].except...), `^TestA$/^0\.1$|^TestA$/^b$`; got != want || all[0].expected != 5*time.Second {
 		t.Errorf("%+v skips %s, want %s", all[0], got, want)
 	}
+	all = parsed(t, "slow TestA 1 shared\nslow sim/fleet:TestA 1 heavy\nslow sim/fleet:TestA/b 1 heavy")
+	if len(all[0].except) > 0 || pattern(all[1].except...) != "^TestA$/^b$" || all[1].result() != "shoal/sim/fleet/TestA" {
+		t.Errorf("the tests of two packages are mixed up: %#v", all)
+	}
 	for _, bad := range []string{"slow TestA", "quick TestA 1 alone", "slow TestA x alone", "slow TestA 1 a/", "slow A 1 alone\nfull A 1 alone"} {
 		if _, err := parseTiers(bad); err == nil {
 			t.Errorf("%q is accepted", bad)
@@ -124,25 +141,41 @@ func TestParseTiers(t *testing.T) {
 }
 
 func TestOrder(t *testing.T) {
-	all := parsed(t, "slow A 1 shared mesh/\nslow B 9 alone cli/\nslow C 5 shared cli/\nslow D 2 alone mesh/\nslow E 3 shared peer/")
-	passed := func(minute int64, changed ...string) lastPass {
-		return lastPass{at: time.Unix(60*minute, 0), changed: changed}
+	all := parsed(t, "slow A 1 shared\nslow B 9 alone\nslow C 5 shared\nslow D 2 alone\nslow E 3 shared\nslow F 1 shared\nslow G 1 shared")
+	if got, want := names(byWait(all, nil)), "A C E F B D G"; got != want {
+		t.Errorf("on a new machine: got %s, want %s", got, want)
 	}
-	for name, c := range map[string]struct {
-		history map[string]lastPass
-		offset  int
-		want    string
-	}{
-		"tests that run alone are gathered": {nil, 0, "A C E B D"},
-		"new machines take turns":           {nil, 8, "D B E A C"},
-		"the longest wait comes first":      {map[string]lastPass{"A": passed(3), "B": passed(4), "C": passed(2), "D": passed(5)}, 0, "E C A B D"},
-		"a covered change comes first":      {map[string]lastPass{"C": passed(9, "cli/a.go"), "E": passed(1, "cli/a.go")}, 0, "C A E B D"},
-	} {
-		if got := names(byPriority(all, c.history, c.offset)); got != c.want {
-			t.Errorf("%s: got %s, want %s", name, got, c.want)
-		}
+	history := historyFile(filepath.Join(t.TempDir(), "passes"))
+	if err := errors.Join(history.add(all[0]), appendLine(string(history), "C 200\ndamaged\nE 100")); err != nil {
+		t.Fatal(err)
 	}
-	if got, want := names(byDuration(all)), "B D C E A"; got != want {
+	if got, want := names(byWait(all, history.read())), "B D F G E C A"; got != want {
+		t.Errorf("after some passes: got %s, want %s", got, want)
+	}
+	if got, want := names(byDuration(all)), "B D C E A F G"; got != want {
 		t.Errorf("without a deadline: got %s, want %s", got, want)
+	}
+}
+
+func TestCoverage(t *testing.T) {
+	all := parsed(t, `slow Broad 1 shared mesh/ cli/
+		slow Long 9 shared mesh/dns e2e/dns_
+		slow Short 5 shared mesh/dns
+		slow Gateway 20 shared mesh/gateway`)
+	for changed, want := range map[string]string{
+		"README.md":                       "",
+		"mesh/dns/a_test.go":              "",
+		"e2e/dns_test.go":                 "Long",
+		"mesh/dns/a.go":                   "Broad Short Long",
+		"mesh/dns/a.go mesh/gateway/a.go": "Broad Gateway Short Long",
+		"mesh/dns/a.go e2e/dns_test.go":   "Long Broad Short",
+	} {
+		var got []test
+		for _, c := range byCoverage(all, strings.Fields(changed)) {
+			got = append(got, c.test)
+		}
+		if names(got) != want {
+			t.Errorf("%s selects %q, want %q", changed, names(got), want)
+		}
 	}
 }
