@@ -110,7 +110,6 @@ func (s *survival) ownBackup(t *testing.T, c *cluster) {
 	if err := os.Mkdir(s.own, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	command("set", "backup-schedule", "720h") // there is to be one, whatever time it is
 	command("set", "backup-to", s.own)
 	polling.Until(t, often, soon, "a backup is made", func(context.Context) error {
 		if out := command("backup", "list"); !strings.Contains(flat(out), "iB complete") {

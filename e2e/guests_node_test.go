@@ -21,7 +21,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/testkit/polling"
-	"shoal/peer/host/datadir"
 	"shoal/peer/wire/adminapi"
 	"shoal/sim/lab"
 )
@@ -190,26 +189,13 @@ func (b *branchLab) restartWhileCutOff(t *testing.T) {
 	must(t, errors.Join(b.guest.KillProcess(), b.guest.Start()))
 	exit("token")
 	start("after a restart of the peer", "token")
-	must(t, b.guest.Kill())
-	loseMemoryVolumes(t, b.guest)
-	must(t, b.guest.Start())
+	must(t, errors.Join(b.guest.PowerOff(), b.guest.Start()))
 	start("after a power cut", "plain")
 	time.Sleep(15 * time.Second) // wall time: for the first 10 s, their restart back-off alone keeps the other two from starting
 	start("once the back-off has ended")
 	must(t, b.SetLoss())
 	start("with a feeder again", "token", "secret")
 	b.kubectl(t, "-n", invited, "delete", "pod", "plain", "token", "secret")
-}
-
-// loseMemoryVolumes empties the tmpfs with the pods' Secrets and tokens, as a power cut would. [lab.Peer.Kill] leaves mounts as they are.
-func loseMemoryVolumes(t *testing.T, host *lab.Peer) {
-	t.Helper()
-	root := filepath.Join(datadir.Dir(host.Dir).Node(), "volumes", "memory")
-	pods, err := os.ReadDir(root)
-	must(t, err)
-	for _, pod := range pods {
-		must(t, os.RemoveAll(filepath.Join(root, pod.Name())))
-	}
 }
 
 func (b *branchLab) addressChanges(t *testing.T) {

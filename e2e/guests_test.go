@@ -173,7 +173,7 @@ func (g *guestLab) runPods(t *testing.T) {
 	}
 }
 
-// outliveAllFullPeers cuts a guest off twice. The first time its peer restarts meanwhile, the second time all its processes die.
+// outliveAllFullPeers cuts a guest off twice. The first time its peer restarts meanwhile, the second time it loses power.
 func (g *guestLab) outliveAllFullPeers(t *testing.T) {
 	g.apply(t, invited, pinnedWeb("far", g.stolen.Name))
 	before, vip := identities(g.readyPods(t, soon, invited, "app=far", 1)), g.serviceIP(t, invited, "far")
@@ -208,7 +208,7 @@ func (g *guestLab) outliveAllFullPeers(t *testing.T) {
 	}
 
 	time.Sleep(stateSaved) // wall time: the guest must save its state within that time
-	must(t, errors.Join(g.SetLoss(apart(g.stolen, g.Peers...)...), g.stolen.Kill(), g.stolen.Start()))
+	must(t, errors.Join(g.SetLoss(apart(g.stolen, g.Peers...)...), g.stolen.PowerOff(), g.stolen.Start()))
 	serves("after a power cut without a feeder")
 	must(t, g.SetLoss())
 	g.nodeIs(t, g.stolen.Name, corev1.ConditionTrue)

@@ -32,7 +32,6 @@ func (l *lifecycle) backups() string {
 func (l *lifecycle) enableBackups() {
 	if dir := filepath.Join(l.Dir, "backups"); os.Mkdir(dir, 0o700) == nil {
 		l.succeeds("set backup-key %s", regexp.MustCompile(`age1\w+`).FindString(l.succeeds("backup key %s/backup.key", l.Dir)))
-		l.succeeds("set backup-schedule 720h")
 		l.succeeds("set backup-max-pause 1m")
 		l.succeeds("set backup-to %s", dir)
 	}

@@ -24,6 +24,7 @@ import (
 
 	"shoal/internal/bytesize"
 	"shoal/internal/diskspace"
+	"shoal/internal/scheduled"
 	"shoal/internal/testkit/polling"
 	"shoal/peer/host/datadir"
 	"shoal/sim/lab"
@@ -47,7 +48,7 @@ type smallDisk struct {
 // TestSmallDisk deploys builds of three times the size of a node's disk through the cluster's registry. Then it fills the disk with other data.
 func TestSmallDisk(t *testing.T) {
 	t.Parallel()
-	c := openClusterOf(t, lab.Config{Peers: 1}, faults.Config{Disk: smallDiskSize})
+	c := openClusterOf(t, lab.Config{Peers: 1, ScheduledWork: scheduled.On}, faults.Config{Disk: smallDiskSize})
 	s := &smallDisk{registryLab: &registryLab{cluster: c, home: t.TempDir()}, peer: c.Peers[0]}
 	must(t, os.WriteFile(filepath.Join(s.home, "kubeconfig"), []byte(read(t, datadir.Dir(s.peer.Dir).Kubeconfig())), 0o600))
 	_ = t.Run("logs and a kept volume", s.leaveLogsAndAVolume) && t.Run("deploys", s.deploy) && t.Run("df and prune", s.dfAndPrune) &&

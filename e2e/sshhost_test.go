@@ -13,8 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"shoal/internal/scheduled"
 	"shoal/runtime/replvol/device"
 	"shoal/sim/lab"
+	"shoal/sim/lab/labtest"
 )
 
 // sshHost is a Debian host with systemd and OpenSSH, in namespaces and a cgroup of its own.
@@ -37,12 +39,19 @@ func newSSHHost(t *testing.T, l *lab.Lab, n int, name, authorizedKey string) *ss
 	t.Helper()
 	h := &sshHost{machine: &machine{root: filepath.Join(l.Dir, "root-"+name), peer: l.Peers[n]}, lab: l, name: name, port: 22}
 	must(t, run(l.Dir, "bash", "-ec", installDebian, "install", h.root, must1(debianRoot())(t), name, authorizedKey))
+	h.write(t, "/etc/systemd/system.conf.d/scheduled.conf",
+		fmt.Sprintf("[Manager]\nDefaultEnvironment=%s=%s\n", scheduled.Variable, h.peer.ScheduledWork))
 	if n == 1 {
 		h.port = 2222
 		h.write(t, "/etc/ssh/sshd_config.d/hardened.conf", "Port 2222\nAllowTcpForwarding no\nMaxSessions 1\nBanner /etc/hosts\n")
 		h.write(t, "/etc/fstab", "tmpfs /tmp tmpfs noexec 0 0\n")
 		must(t, os.Remove(filepath.Join(h.root, "etc/os-release")))
 	}
+	t.Cleanup(func() {
+		if t.Failed() { // the journal stores short messages as they are
+			labtest.ReportCrashes(t, must1(filepath.Glob(filepath.Join(h.root, "var/log/journal/*/*")))(t)...)
+		}
+	})
 	t.Cleanup(func() { h.cutPower(t) })
 	h.powerOn(t)
 	return h

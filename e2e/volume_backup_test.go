@@ -129,7 +129,8 @@ func enableBackups(t *testing.T, c *cluster) volumeBackups {
 	b := volumeBackups{c, filepath.Join(c.Dir, "backups"), filepath.Join(c.Dir, "key")}
 	must(t, os.Mkdir(b.dir, 0o700))
 	b.says(t, "set", "backup-key", strings.TrimSpace(b.says(t, "backup", "key", b.key)))
-	b.says(t, "set", "backup-schedule", "720h") // the default would add a backup to a test that runs at 03:00 UTC
+	// For 0.7: its peers do not know the switch for scheduled work, and would add a backup to a test that runs at 03:00 UTC.
+	b.says(t, "set", "backup-schedule", "720h")
 	b.says(t, "set", "backup-to", b.dir)
 	b.says(t, "backup", "create") // or the first scheduled one would come at any time
 	return b

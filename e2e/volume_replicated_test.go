@@ -272,7 +272,6 @@ func (r replicating) backups(t *testing.T) {
 		})
 		return size
 	}
-	r.says(t, "set", "backup-schedule", "720h") // the default would add a backup to a test that runs at 03:00 UTC
 	r.says(t, "set", "backup-to", place)
 	r.says(t, "backup", "create")
 	whole := await("whole")

@@ -12,6 +12,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"shoal/internal/rules/imagename"
+	"shoal/internal/scheduled"
 	"shoal/peer/health/problems"
 	"shoal/peer/registry/replicas"
 	"shoal/peer/registry/retention"
@@ -28,7 +29,7 @@ const (
 // collect deletes the Images that retention does not keep, once an hour. Their blobs go later, on each host.
 func (r *Registry) collect(ctx context.Context, images []imageapi.Image) error {
 	now := r.config.Now()
-	if now.Sub(r.collected).Abs() < collectInterval {
+	if !scheduled.Enabled() || now.Sub(r.collected).Abs() < collectInterval {
 		return nil
 	}
 	plan, scanned, err := r.plan(ctx, len(images) > 0, retention.Plan)

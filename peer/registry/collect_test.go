@@ -9,6 +9,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"shoal/internal/rules/imagename"
+	"shoal/internal/scheduled"
 	"shoal/mesh/membership"
 	"shoal/peer/registry"
 	"shoal/peer/registry/blobs"
@@ -148,6 +149,19 @@ func TestCollectionWaitsForUnreadableShards(t *testing.T) {
 		c.Advance(48 * time.Hour)
 	}
 	wantReplicas(t, c, i, 1)
+}
+
+func TestCollectionIsScheduledWork(t *testing.T) {
+	c := registrytest.Start(t, 1)
+	a := admin(t, c.Peers[0])
+	a.push("shop/web", "old", newImage(random(100)))
+	pushNewer(a, "shop/web")
+	t.Setenv(scheduled.Variable, string(scheduled.Off))
+	age(c, time.Hour)
+	a.do("GET", "/v2/shop/web/manifests/old", nil).want(200)
+	t.Setenv(scheduled.Variable, string(scheduled.On))
+	age(c, time.Hour)
+	a.do("GET", "/v2/shop/web/manifests/old", nil).want(404)
 }
 
 func TestCollectionGracePeriod(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/internal/scheduled"
 	"shoal/internal/sleep"
 	"shoal/peer/health/problems"
 	"shoal/peer/registry/blobs"
@@ -105,7 +106,10 @@ func (r *Registry) Maintain(ctx context.Context) error {
 	if !leads {
 		r.lost.Store(nil)
 	}
-	failed := errors.Join(store.Scrub(ctx), store.ExpireLinks())
+	failed := store.ExpireLinks()
+	if scheduled.Enabled() {
+		failed = errors.Join(failed, store.Scrub(ctx))
+	}
 	local, err := store.List()
 	if err != nil {
 		return errors.Join(failed, err)

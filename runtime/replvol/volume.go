@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shoal/internal/boottime"
+	"shoal/internal/scheduled"
 	"shoal/runtime/replvol/conn"
 	"shoal/runtime/replvol/control"
 	"shoal/runtime/replvol/disk"
@@ -322,7 +323,8 @@ func (v *volume) await(ctx context.Context, holds func() bool) bool {
 func (v *volume) scrubIsDue() (begun int64, due bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return max(time.Now().Unix(), v.want.Scrub), !v.closed && v.status.Scrubbed < max(v.want.Scrub, time.Now().Add(-scrubEvery).Unix())
+	stale := scheduled.Enabled() && v.status.Scrubbed < time.Now().Add(-scrubEvery).Unix()
+	return max(time.Now().Unix(), v.want.Scrub), !v.closed && (stale || v.status.Scrubbed < v.want.Scrub)
 }
 
 // refresh copies the disk's repair and scrub counters into the status.

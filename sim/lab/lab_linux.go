@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"shoal/internal/atomicfile"
+	"shoal/internal/scheduled"
 )
 
 // These limits follow from the underlay's addresses, not from the machine's capacity.
@@ -57,6 +58,8 @@ type Config struct {
 	// Underlay is the network that joins the hosts. The zero value selects an IPv4 default. Second adds an IPv6 network, for
 	// dual-stack.
 	Underlay, Second netip.Prefix
+	// ScheduledWork switches the peers' scheduled work. By default it runs, but labtest.Open has the default scheduled.Off.
+	ScheduledWork scheduled.Mode
 	// Progress is called at the start of each step, and returns a function to call at its end. It may be nil.
 	Progress func(step string) (done func(error))
 
@@ -246,6 +249,7 @@ func (l *Lab) addHost(list *[]*Peer, kind string, plug plugger) (*Peer, error) {
 	peer := &Peer{
 		Name: name, Dir: filepath.Join(l.Dir, name), Log: filepath.Join(l.Dir, name+".log"), Address: host.address.String(),
 		Second: l.underlay.numbered(l.cfg.Second, n), Host: host, Binary: binary, Cgroup: l.name + "/" + name, args: l.cfg.Args,
+		ScheduledWork: l.cfg.ScheduledWork,
 	}
 	if n <= len(l.cfg.Zones) {
 		peer.Zone = l.cfg.Zones[n-1]
@@ -322,9 +326,9 @@ func (l *Lab) RenewKubeconfig(ctx context.Context) error {
 	return clientcmd.WriteToFile(*config, l.Kubeconfig)
 }
 
-// Cut kills a peer with everything on it and disconnects it, as when a machine loses power.
+// Cut powers a host off and disconnects it, so that it closes no connection.
 func (l *Lab) Cut(peer *Peer) error {
-	return errors.Join(l.underlay.cut(peer.Host), peer.Kill())
+	return errors.Join(l.underlay.cut(peer.Host), peer.PowerOff())
 }
 
 // Reconnect undoes Cut. Start then brings the peer back, as when power returns.

@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"shoal/internal/diskspace"
+	"shoal/internal/scheduled"
 	"shoal/peer/host/datadir"
 	"shoal/peer/wire/adminapi"
 	"shoal/runtime/containerd"
@@ -47,6 +48,8 @@ type Peer struct {
 	Binary string
 	// Cgroup is the parent cgroup of the peer's pods.
 	Cgroup string
+	// ScheduledWork is that of the lab's Config. A change applies from the next start.
+	ScheduledWork scheduled.Mode
 	// Hooks may be set by Config.Equip.
 	Hooks Hooks
 	// Took is the time from its first start until it was ready.
@@ -93,7 +96,7 @@ func (p *Peer) Start(args ...string) error {
 		own = append(own, "--zone", p.Zone)
 	}
 	command := exec.Command(p.Binary, slices.Concat(own, p.args, args)...)
-	command.Env = environment(stats.BootIDVariable + "=" + p.bootID)
+	command.Env = environment(stats.BootIDVariable+"="+p.bootID, scheduled.Variable+"="+string(p.ScheduledWork))
 	command.Stdout, command.Stderr = log, log
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	start := command.Start
@@ -233,8 +236,8 @@ func (p *Peer) Processes() []int {
 	return processesOf(p.Host.name, []string{p.Dir, containerd.StateDir(p.Dir)}, p.Cgroup)
 }
 
-// Kill sends SIGKILL to the peer's process, containerd, shims and containers. As after a power cut, nothing is cleaned up: files, mounts
-// and cgroups stay.
+// Kill sends SIGKILL to the peer's process, containerd, shims and containers. Nothing is cleaned up: files, mounts and cgroups stay.
+// [Peer.PowerOff] is a power cut.
 func (p *Peer) Kill() error {
 	if p.Host == nil {
 		return nil // the host was never created

@@ -8,10 +8,10 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// Reset kills everything on a host, and discards the kernel state that a reboot would: the host's cgroups, and its network namespace with all
+// Reset powers a host off, and discards the kernel state that a reboot would: the host's cgroups, and its network namespace with all
 // links, routes and firewall rules. The host keeps its files and its addresses. It must not be behind a NAT, or have moved.
 func (l *Lab) Reset(peer *Peer) error {
-	if err := errors.Join(peer.Kill(), removeCgroups(peer.Cgroup)); err != nil {
+	if err := errors.Join(peer.PowerOff(), removeCgroups(peer.Cgroup)); err != nil {
 		return err
 	}
 	peer.bootID = rand.Text()

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"shoal/internal/scheduled"
 	"shoal/internal/sleep"
 	"shoal/internal/stall"
 	"shoal/peer/backup/catalog"
@@ -61,7 +62,7 @@ const (
 func (k *Scheduler) Run(ctx context.Context) {
 	for {
 		settings, state, err := k.Source.Backups(ctx)
-		if next := backupplan.Next(settings, state); err == nil && !next.IsZero() && !k.Now().Before(next) && !k.isUnderWay(state) {
+		if err == nil && k.isDue(settings, state) && !k.isUnderWay(state) {
 			_, _ = k.Make(ctx) // it is noted, logged and told
 		}
 		select {
@@ -70,6 +71,12 @@ func (k *Scheduler) Run(ctx context.Context) {
 		case <-time.After(interval):
 		}
 	}
+}
+
+func (k *Scheduler) isDue(settings backupplan.Settings, state backupplan.State) bool {
+	next := backupplan.Next(settings, state)
+	isFirst := backupplan.Due(settings, state).Equal(settings.Changed) // new settings ask for it, and not the schedule
+	return !next.IsZero() && !k.Now().Before(next) && (isFirst || scheduled.Enabled())
 }
 
 // isUnderWay reports whether `peer backup create` is probably writing the backup that is due. A second one would only overtake it.

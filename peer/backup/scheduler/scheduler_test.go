@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"shoal/consensus/store"
+	"shoal/internal/scheduled"
 	"shoal/internal/testkit/s3server"
 	"shoal/peer/backup/backupkey"
 	"shoal/peer/backup/target"
@@ -264,6 +265,24 @@ func TestRunMakesWhatIsDue(t *testing.T) {
 	c.Run(ctx)
 	if next := backupplan.Next(c.settings, c.state); made != 1 || !next.Equal(c.now.Add(24*time.Hour)) {
 		t.Errorf("%d made, the next at %s", made, next)
+	}
+}
+
+func TestWithoutScheduledWorkOnlyTheFirstBackupIsDue(t *testing.T) {
+	t.Setenv(scheduled.Variable, string(scheduled.Off))
+	c := newCluster(t, t.TempDir())
+	if !c.isDue(c.settings, c.state) {
+		t.Error("the first backup is not due")
+	}
+	if err := c.make(t); err != nil {
+		t.Fatal(err)
+	}
+	c.now = c.now.Add(48 * time.Hour)
+	for mode, want := range map[scheduled.Mode]bool{scheduled.Off: false, scheduled.On: true, "": true} {
+		t.Setenv(scheduled.Variable, string(mode))
+		if got := c.isDue(c.settings, c.state); got != want {
+			t.Errorf("with the mode %q, the daily backup is due: %t", mode, got)
+		}
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"shoal/internal/bytesize"
 	"shoal/internal/diskspace"
+	"shoal/internal/scheduled"
 )
 
 const (
@@ -154,6 +155,8 @@ func (o *Owner) remove(ctx context.Context, all, images []Image) (removed []Imag
 // collectImages is the routine collection of a round.
 func (p *pass) collectImages(ctx context.Context) {
 	switch thresholds := p.owner.cfg.Thresholds; {
+	case !scheduled.Enabled():
+		_, _, _ = p.owner.listImages(ctx) // it notes which images are in use
 	case thresholds.Explicit():
 		goal := thresholds.Goal(p.Usage)
 		p.removeCached(ctx, goal, minIdle, shortRecheck)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"shoal/internal/diskspace"
+	"shoal/internal/scheduled"
 )
 
 const tick = 10 * time.Second
@@ -94,6 +95,17 @@ func TestSuddenShortageCostsOnlyCaches(t *testing.T) {
 		}
 		m.wantImages("imported", "needed")
 	}
+}
+
+func TestWithoutScheduledWorkOnlyPressureRemovesImages(t *testing.T) {
+	t.Setenv(scheduled.Variable, string(scheduled.Off))
+	m := stocked(t, diskspace.ImageThresholds{})
+	m.leaveFree(m.marks().Alert - mib)
+	m.round(2 * maxIdle)
+	m.wantImages("cached", "imported", "needed")
+	m.leaveFree(m.marks().Evict - mib)
+	m.round(tick)
+	m.wantImages("imported", "needed")
 }
 
 func TestRegistryGarbageGoesBeforeLogs(t *testing.T) {

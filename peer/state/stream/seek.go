@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"shoal/internal/scheduled"
 	"shoal/internal/sleep"
 )
 
@@ -26,6 +27,9 @@ func (m move) Error() string { return "feeder " + m.to + " is the better choice,
 func (c *Client) seek(ctx context.Context, conn *connection) error {
 	rebalance := time.NewTimer(rebalanceEvery/2 + rand.N(rebalanceEvery))
 	defer rebalance.Stop()
+	if !scheduled.Enabled() {
+		rebalance.Stop()
+	}
 	tried := map[string]time.Time{}
 	retry := sleep.Backoff{First: minPause, Max: maxSeekPause}
 	for {

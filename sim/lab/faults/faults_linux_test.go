@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"shoal/internal/testkit/polling"
+	"shoal/runtime/containerd"
 	"shoal/sim/lab"
 	"shoal/sim/lab/labtest"
 )
@@ -168,6 +169,33 @@ func TestLimitedLines(t *testing.T) {
 		}
 		if !reaches(t, peers[0], address, true) {
 			t.Errorf("nothing comes through at %d", rate)
+		}
+	}
+}
+
+func TestPowerCutsEmptyTmpfs(t *testing.T) {
+	l := labtest.Open(t, lab.Config{Peers: 1, Idle: true})
+	peer := l.Peers[0]
+	secrets, shm := filepath.Join(peer.Dir, "secrets"), filepath.Join(containerd.StateDir(peer.Dir), "shm")
+	for name, cut := range map[string]func(*lab.Peer) error{"Cut": l.Cut, "Reset": l.Reset} {
+		for _, dir := range []string{secrets, shm} {
+			if err := errors.Join(os.MkdirAll(dir, 0o700), syscall.Mount(filepath.Base(dir), dir, "tmpfs", 0, "")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		survives := map[string]bool{peer.Dir: true, secrets: false, shm: false}
+		for dir := range survives {
+			if err := os.WriteFile(filepath.Join(dir, "file"), nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := cut(peer); err != nil {
+			t.Fatal(err)
+		}
+		for dir, want := range survives {
+			if _, err := os.Stat(filepath.Join(dir, "file")); (err == nil) != want {
+				t.Errorf("after %s, the file in %s exists: %t", name, dir, err == nil)
+			}
 		}
 	}
 }

@@ -2,15 +2,19 @@
 package labtest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"shoal/internal/scheduled"
+	"shoal/internal/testkit/safety"
 	"shoal/peer/host/datadir"
 	"shoal/peer/wire/adminapi"
 	"shoal/runtime/containerd"
@@ -19,9 +23,10 @@ import (
 )
 
 // Open opens a lab that is closed when the test ends, and checks that it leaves nothing on the machine. If the test fails, the peers'
-// logs are kept.
+// logs are kept. The peers do no scheduled work, unless the config has scheduled.On.
 func Open(t testing.TB, config lab.Config) *lab.Lab {
 	t.Helper()
+	config.ScheduledWork = cmp.Or(config.ScheduledWork, scheduled.Off)
 	l, err := lab.Open(t.Context(), config)
 	if err != nil {
 		t.Fatal(err)
@@ -29,6 +34,9 @@ func Open(t testing.TB, config lab.Config) *lab.Lab {
 	t.Cleanup(func() {
 		if t.Failed() && !config.Idle {
 			keepLogs(t, l)
+		}
+		if t.Failed() {
+			ReportCrashes(t, logsOf(l)...)
 		}
 		var sockets []string
 		for _, peer := range l.Hosts() {
@@ -48,6 +56,27 @@ func Open(t testing.TB, config lab.Config) *lab.Lab {
 		}
 	})
 	return l
+}
+
+// ReportCrashes copies a panic or a race from log files into the output of a failed test, which is then not retried.
+func ReportCrashes(t testing.TB, logs ...string) {
+	for _, log := range logs {
+		text, _ := os.ReadFile(log) // a process that never ran has none
+		if crash := safety.Crash(string(text)); crash != "" {
+			t.Logf("%s has %q", log, crash)
+		}
+	}
+}
+
+// logsOf returns the log files of the peers, and of the processes that they start.
+func logsOf(l *lab.Lab) (logs []string) {
+	for _, peer := range l.Hosts() {
+		state := containerd.StateDir(peer.Dir)
+		helpers, _ := filepath.Glob(filepath.Join(state, "*.log")) // the pattern is valid
+		shims, _ := filepath.Glob(filepath.Join(state, "h", "*", "shim.log"))
+		logs = slices.Concat(logs, []string{peer.Log}, helpers, shims)
+	}
+	return logs
 }
 
 // keepLogs saves the peers' logs, goroutine dumps and network state before the lab is removed.
