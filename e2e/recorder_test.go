@@ -78,7 +78,8 @@ func neverTwo(t testing.TB, dir string) (pauses map[string][]time.Duration) {
 			pause := l.begun - former.last
 			pauses[l.identity] = append(pauses[l.identity], pause)
 			if pause <= 0 {
-				t.Error(safety.TwoWriters.Errorf("%s ran twice: one from %s to %s, another from %s on", l.identity, former.begun, former.last, l.begun))
+				t.Error(safety.TwoWriters.Errorf("%s ran twice: one from %s to %s, another from %s on",
+					l.identity, former.begun, former.last, l.begun))
 			}
 			l.last = max(l.last, former.last)
 		}

@@ -53,6 +53,14 @@ func TestA(t *testing.T) { planted(t) }
 func TestB(t *testing.T) { planted(t) }
 `
 
+// stubNpx stands for the recipes that .ci/run calls.
+const stubNpx = `#!/bin/sh
+case $3 in
+test) bash hack/test/run.sh ;;
+test-slow) shift 3 && bash hack/test/run.sh --slow "$@" ;;
+esac
+`
+
 // plantedModule returns a clone with the real gate, and with a few tests in the place of the project. Nothing is downloaded or linted there.
 // Its only commit before HEAD is its last release.
 func plantedModule(t *testing.T) string {
@@ -65,7 +73,7 @@ func plantedModule(t *testing.T) string {
 		"hack/test/downloads.sh": "", "hack/build/embedded.sh": "",
 		"hack/test/build-all.sh": "go test -vet=off -c -o .tools/e2e/e2e.test ./e2e",
 		".gitignore":             "/.tools\n",
-		"bin/npx":                "#!/bin/sh\ncase $3 in test) bash hack/test/run.sh ;; test-slow) shift 3; bash hack/test/run.sh --slow \"$@\" ;; esac\n",
+		"bin/npx":                stubNpx,
 	}
 	dir := tree(t, files)
 	root, err := filepath.Abs("../../..")

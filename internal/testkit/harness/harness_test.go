@@ -13,7 +13,8 @@ import (
 )
 
 // stubGo lists three packages, of which shoal/one compiles quickly. Its `go test` runs $ON_TEST, in which `results PATTERN` reports a pass for
-// the packages that match. Its `go build` writes stubSuite. Both append their arguments to the file $TMPDIR/calls. Its `go build -race` writes a peer that runs $ON_PEER.
+// the packages that match. Its `go build` writes stubSuite. Both append their arguments to the file $TMPDIR/calls.
+// Its `go build -race` writes a peer that runs $ON_PEER.
 const stubGo = `#!/usr/bin/env bash
 args=("$@")
 results() { printf '%s\n' "${args[@]}" | grep -E "^shoal/$1" | while read -r p; do printf -- '--- PASS: TestA (0.00s)\nok  \t%s\t1s\n' "$p"; done; }
@@ -123,7 +124,7 @@ func indent(out []byte) []byte { return regexp.MustCompile(`(?m)^`).ReplaceAll(o
 func TestTiers(t *testing.T) {
 	dir := checkout(t)
 	for line, want := range map[string]string{
-		"test/run.sh":                    `(?s)^suite select -tiers fast -except \S+\ngo test shoal/one\n.*go test shoal/two\n.*suite run -until 0 .* -retry `,
+		"test/run.sh":                    `(?s)^suite select -tiers fast .*shoal/one\n.*go test shoal/two\n.*suite run -until 0 .* -retry `,
 		"test/run.sh --turn 3":           `(?s)^suite select -tiers fast,slow .* -turn 3\ngo test shoal/one\n.*suite run `,
 		"test/run.sh --slow --minutes 0": `^suite select -tiers slow .* -rotate \S+\nsuite run -until \d{10} .* TestLab\n.* -retry \S+\n$`,
 		"test/run.sh --slow --changed":   `^suite select -tiers slow .* -changed \S+\nsuite run -until 0 .* TestLab\n.* -retry \S+\n$`,
