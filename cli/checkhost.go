@@ -10,7 +10,6 @@ import (
 	"syscall"
 	"time"
 
-	"shoal/cli/client/connect"
 	"shoal/cli/client/setup/hostcheck"
 	"shoal/cli/client/stdio"
 	"shoal/internal/cidrs"
@@ -146,7 +145,6 @@ func checkNode(ctx context.Context, report *hostcheck.Report, flags config.Confi
 	closed, _ := firewall.Closed(ctx, append([]netip.Prefix{report.PodCIDR}, report.IPv6CIDRs...)...) // preflight reports missing nftables
 	if len(closed) > 0 && !firewallConsent(flags.DataDir).Given() {
 		report.Firewall = "the host's firewall denies pod traffic by default: " + strings.Join(closed, ", ") + "; to fix: --fix-firewall"
-		// A client of version 0.3 runs this after the installation, perhaps with sudo's PATH.
-		report.Remedy = "PATH=/usr/local/bin:$PATH peer --data-dir " + connect.Quote(flags.DataDir) + " fix-firewall --yes"
+		report.Remedy = "peer fix-firewall"
 	}
 }

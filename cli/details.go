@@ -56,7 +56,7 @@ Each host waits until the cluster can tolerate its restart, installs the new bin
 
 	peer upgrade --check
 	./peer upgrade
-	peer upgrade shoal_0.3_amd64.deb shoal_0.3_arm64.deb`,
+	peer upgrade shoal_VERSION_amd64.deb shoal_VERSION_arm64.deb`,
 	"token": `
 	peer token create
 	peer token list`,

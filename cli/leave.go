@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -42,7 +41,7 @@ func (l leaveCommand) plan(ctx context.Context, peer *adminapi.Client, out io.Wr
 		return nil
 	}
 	verdict, err := peer.CheckDeparture(ctx, status.Name, departure.Leave)
-	if err != nil && !errors.Is(err, adminapi.ErrUnknownCall) { // a peer of 0.4 has no check
+	if err != nil {
 		return err
 	}
 	if l.losesData() {

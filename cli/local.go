@@ -12,7 +12,7 @@ import (
 // local returns a client of the admin socket of this host's peer.
 func (g *grammar) local() *adminapi.Client {
 	g.warnOfOtherCluster()
-	return adminapi.NewClient(filepath.Join(g.DataDir, client.SocketName))
+	return adminapi.NewCommandClient(filepath.Join(g.DataDir, client.SocketName))
 }
 
 // crashes returns the reason why this host's peer is down, or "" if none is recorded.

@@ -122,7 +122,7 @@ func (r *revokeCommand) Run(ctx context.Context, root *grammar, std stdio.Stream
 
 func planRevocation(ctx context.Context, peer *adminapi.Client, node string, out io.Writer) error {
 	revocation, err := peer.CheckRevoke(ctx, node)
-	if err != nil && !errors.Is(err, adminapi.ErrUnknownCall) {
+	if err != nil {
 		return err
 	}
 	if revocation.KeepsKeys {

@@ -75,8 +75,8 @@ type listedVolumeBackup struct {
 	restored int64
 }
 
-// listVersions converts versions to output rows. The JSON stays compatible with version 0.3, whose scripts assume that every element is the
-// backup of a replicated volume, and that every problem is a broken chain. Size counts only the files that a backup has added.
+// listVersions converts versions to output rows. By default the JSON has only replicated volumes, as the manual states: scripts take
+// every problem for a broken chain. Size counts only the files that a backup has added.
 func listVersions(c client.VolumeListFlags, versions []catalog.Version) []listedVolumeBackup {
 	kind := backupplan.Kind(c.Type)
 	if kind == "" && c.Output == "json" {
@@ -200,7 +200,7 @@ func (c *volumeRestore) restoreOne(ctx context.Context, root *grammar, std stdio
 func (c *volumeRestore) findClaim(ctx context.Context, peer *adminapi.Client, backups []catalog.Version) (
 	claim adminapi.ClaimData, err error) {
 	data, err := peer.Restores().Claims(ctx)
-	if err != nil && !errors.Is(err, adminapi.ErrUnknownCall) { // version 0.3
+	if err != nil {
 		return claim, err
 	}
 	i := slices.IndexFunc(data.Claims, func(d adminapi.ClaimData) bool { return d.Name == c.Claim || d.Volume == c.Claim })
@@ -211,7 +211,7 @@ func (c *volumeRestore) findClaim(ctx context.Context, peer *adminapi.Client, ba
 	if i >= 0 {
 		claim = data.Claims[i]
 	}
-	if i >= 0 || err != nil || !strings.Contains(c.Claim, "/") {
+	if i >= 0 || !strings.Contains(c.Claim, "/") {
 		// The name is resolved once, so that the source and the target are the same volume.
 		claim.Kind = backupplan.Replicated
 		claim.Volume, err = peer.Volumes().Resolve(ctx, c.Claim)

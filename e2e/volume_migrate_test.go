@@ -147,9 +147,9 @@ func (m migrating) migrator(t *testing.T, writes int, progress func(string)) (mi
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return failingAfter{next, &writes} })
 	client, err := kubernetes.NewForConfig(config)
 	must(t, err)
-	request := migrate.Request{ClaimTarget: adminapi.ClaimTarget{Claim: movedClaim, Node: "peer-1"}}
+	request := migrate.Request{Claims: []adminapi.ClaimTarget{{Claim: movedClaim, Node: "peer-1"}}}
 	if strings.HasPrefix(m.settled(t).Spec.Local.Path, m.Peers[0].Dir) {
-		request.Node = "peer-2"
+		request.Claims[0].Node = "peer-2"
 	}
 	files := func(_ context.Context, at migrate.Location, op filetree.Operation, in io.Reader, out io.Writer) error {
 		dir := filepath.Join(m.named(t, at.Node).Dir, "volumes")
@@ -187,7 +187,7 @@ func (m migrating) interruptions(t *testing.T) {
 				}
 			}
 			if !rolledBack {
-				wants(t, m.says(t, m.migrate("--node", request.Node, "--yes")...), "is migrated")
+				wants(t, m.says(t, m.migrate("--node", request.Claims[0].Node, "--yes")...), "is migrated")
 			}
 			pv := m.settled(t)
 			if got, err := filetree.Digest(pv.Spec.Local.Path); err != nil || got != want || (pv.Name == before) != rolledBack {

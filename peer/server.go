@@ -40,6 +40,7 @@ import (
 	"shoal/peer/transport"
 	"shoal/peer/volume/agent"
 	"shoal/peer/volume/migrate"
+	"shoal/peer/wire/levelcheck"
 	"shoal/placement/replvol"
 )
 
@@ -153,7 +154,7 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 		s.files = s.volumeFiles()
 		s.uploader = s.newUploader(ctx)
 	}
-	handler = guestlimit.Handler(handler)
+	handler = guestlimit.Handler(levelcheck.Before(handler))
 	group.Go(func() error { return s.serveRelayed(ctx, handler) })
 	// The API server outlives its listener, whose clients get a short time to finish: a stopped API server refuses all requests.
 	serving, served := context.WithCancel(context.WithoutCancel(ctx))

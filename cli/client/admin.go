@@ -29,7 +29,7 @@ const SocketName = "peer.sock"
 // admin returns the client for the calls about the whole cluster. On a node that is the admin socket, which needs no kubeconfig and also works on
 // a witness. Elsewhere, and if a flag names a cluster, it is the API.
 func admin(flags connect.Flags, source *connect.Source) (*adminapi.Client, error) {
-	socket := adminapi.NewClient(filepath.Join(source.DataDir, SocketName))
+	socket := adminapi.NewCommandClient(filepath.Join(source.DataDir, SocketName))
 	if usesSocket(flags, source) {
 		WarnOfOtherCluster(source, "; --kubeconfig or --context selects that one")
 		return socket, nil
@@ -94,8 +94,8 @@ func authorities(config *rest.Config) []*x509.Certificate {
 	return all
 }
 
-// clusterCall has the flags of the commands that the client of version 0.5 ran over SSH. They use admin like all others. SSH remains for a
-// cluster whose API does not take the call: its peers are older, the port is closed, or the kubeconfig is not a valid administrator's.
+// clusterCall has the flags of the commands that also work over SSH. They use admin like all others. SSH is for a cluster whose API does not
+// take the call: the port is closed, or the kubeconfig is not a valid administrator's.
 type clusterCall struct {
 	connect.Flags
 	Host      string `hidden:"" placeholder:"HOST"`
@@ -125,12 +125,8 @@ func (c clusterCall) run(ctx context.Context, parsed *kong.Context, source *conn
 			defer cancel()
 			err = peer.Probe(probing)
 		}
-		if err != nil && ctx.Err() == nil {
-			reason := stdio.Plain(err.Error())
-			if errors.Is(err, adminapi.ErrNotRemote) {
-				reason = "the peer is older than 0.6"
-			}
-			fmt.Fprintln(std.Err, "Using SSH instead of the API: "+reason)
+		if err != nil && ctx.Err() == nil && !errors.As(err, new(adminapi.LevelError)) {
+			fmt.Fprintln(std.Err, "Using SSH instead of the API: "+stdio.Plain(err.Error()))
 			return overSSH()
 		}
 	}

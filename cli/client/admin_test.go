@@ -63,7 +63,7 @@ func (v *calledVolumes) SetPassphrase(_ context.Context, volume string, passphra
 }
 
 func (v *calledVolumes) Migrate(_ context.Context, request adminapi.VolumeMigration, _ func(string)) error {
-	return v.note("migrate", request.Claim, request.Node, "detached:", request.CallID != "")
+	return v.note("migrate", request.Claims[0].Claim, request.Claims[0].Node, "detached:", request.CallID != "")
 }
 
 func (v *calledVolumes) Explain(_ context.Context, namespace, pod string) (*adminapi.Placement, error) {
@@ -81,15 +81,12 @@ var clusterCalls = []struct{ line, call, onNode string }{
 	{"why shop/db --placement", "explain shop db", "explain-placement shop/db --output=text"},
 }
 
-// useVolumes serves the calls to the context "admin", and refuses "anna". An old peer has no route for them.
-func useVolumes(t *testing.T, old bool) *calledVolumes {
+// useVolumes serves the calls to the context "admin", and refuses "anna".
+func useVolumes(t *testing.T) *calledVolumes {
 	peer := new(calledVolumes)
 	handler := adminapi.Remote(adminapi.Calls{Volumes: peer, VolumeData: peer, Placements: peer}, func(r *http.Request) bool {
 		return r.Header.Get("Authorization") == "Bearer admin"
 	})
-	if old {
-		handler = http.NotFoundHandler()
-	}
 	useCluster(t, handler)
 	return peer
 }
@@ -101,7 +98,8 @@ func saveLogin(t *testing.T) (ran func() string) {
 	hosts := t.TempDir()
 	for name, content := range map[string]string{
 		"machine": "x86_64", "hostname": "a", "ran": "", "var/lib/shoal/identity/identity.json": `{"clusterID": "one", "name": "a"}`,
-		"usr/local/bin/peer": "#!/bin/sh\nshift 2\n[ \"$1\" != status ] || exec echo '{}'\necho \"$*\" >>\"$DESTDIR/ran\"\ncat >/dev/null\nexit 3\n",
+		"usr/local/bin/peer": "#!/bin/sh\n[ \"$1\" != version ] || exit\nshift 2\n[ \"$1\" != status ] || exec echo '{}'\n" +
+			"echo \"$*\" >>\"$DESTDIR/ran\"\ncat >/dev/null\nexit 3\n",
 	} {
 		file := filepath.Join(hosts, "a", name)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(content), 0o755)); err != nil {
@@ -136,7 +134,7 @@ func runWithSecret(t *testing.T, line string) (stdout, stderr string, err error)
 }
 
 func TestClusterCallsUseTheAPI(t *testing.T) {
-	peer := useVolumes(t, false)
+	peer := useVolumes(t)
 	for _, test := range clusterCalls {
 		if _, _, err := runWithSecret(t, test.line+" --context anna"); !errors.Is(err, adminapi.ErrNotAdministrator) || peer.take() != "" {
 			t.Errorf("peer %s, as another user: %v", test.line, err)
@@ -160,18 +158,15 @@ func TestClusterCallsUseTheAPI(t *testing.T) {
 	}
 }
 
-// TestClusterCallsStillWorkOverSSH has the cases in which the client of 0.5 worked without the API.
-func TestClusterCallsStillWorkOverSSH(t *testing.T) {
+func TestClusterCallsWorkOverSSH(t *testing.T) {
 	for name, situation := range map[string]struct {
-		old           bool
 		flags, notice string
 	}{
-		"peers of 0.5":     {old: true, notice: "the peer is older than 0.6"},
 		"no administrator": {flags: " --context anna", notice: "administrator's kubeconfig"},
 		"a named host":     {flags: " --host root@a -i key -F config"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			peer := useVolumes(t, situation.old)
+			peer := useVolumes(t)
 			ran := saveLogin(t)
 			for _, test := range clusterCalls {
 				if strings.HasPrefix(test.line, "why") && strings.Contains(situation.flags, "--host") {
@@ -234,7 +229,7 @@ func TestNodeNamesTheOtherClusterOfKubeconfig(t *testing.T) {
 }
 
 func TestAllowReachesTheNode(t *testing.T) {
-	useVolumes(t, false)
+	useVolumes(t)
 	ran := saveLogin(t)
 	for line, want := range map[string]string{
 		"leave --allow data-loss -y":  "leave --allow data-loss -y",

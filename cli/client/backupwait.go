@@ -17,7 +17,7 @@ import (
 	"shoal/peer/wire/backupplan"
 )
 
-// noManifest is the state of a backup of version 0.3, and of one that a later backup has overtaken.
+// noManifest is the state of a backup that was stored without a manifest, or that a later backup has overtaken.
 const noManifest = "no manifest"
 
 // stateOf says how far the volumes and images of a backup are.
@@ -144,8 +144,6 @@ func awaitBackup(ctx context.Context, peer *adminapi.Client, name string, out io
 		case err != nil:
 		case status.Backups == nil:
 			err = errors.New("backups were turned off, or the peer cannot read their state")
-		case status.Backups.Runs == nil:
-			return nil, errors.New("--wait needs peers of version 0.4 or later")
 		default:
 			runs := status.Backups.Runs
 			if last := status.Backups.State.Last; made.IsZero() && last.Name >= name { // names sort by time
@@ -161,7 +159,7 @@ func awaitBackup(ctx context.Context, peer *adminapi.Client, name string, out io
 				progress = runs.Progress
 				fmt.Fprintln(out, "storing "+stdio.Plain(progress))
 			}
-			err = errors.New("no peer stores the volumes and images: the leader may still run version 0.3 (see `peer status`)")
+			err = errors.New("no peer stores the volumes and images (see `peer status`)")
 		}
 		if time.Since(active) > idleLimit {
 			return nil, err

@@ -134,7 +134,7 @@ func (k *kubectlCommand) Run(program *Program, root Root, source *connect.Source
 		if err == nil && len(raw.Clusters) == 0 && strings.HasSuffix(config.Host, nobody) && *flags.APIServer == "" {
 			config.Wrap(func(http.RoundTripper) http.RoundTripper { return nowhere{missing, isCompletion(k.verb)} })
 		}
-		config.Wrap(past.wrap)
+		config.Wrap(past.wrapper(connect.CheckLevel(config)))
 		config = reach(config)
 		if err == nil && !isCompletion(k.verb) {
 			if expired := source.CheckExpiry(raw, *flags.Context, config); expired != nil {

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/alecthomas/kong"
 	"github.com/spf13/cobra"
+	"k8s.io/client-go/transport"
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
@@ -63,23 +65,30 @@ Re-create the definition, then repeat this command:
   peer get crd NAME --at %[2]s -o yaml | peer create -f -`, strings.TrimSuffix(message, "\n"), p.at)
 }
 
-func (p *inThePast) wrap(next http.RoundTripper) http.RoundTripper {
-	return connect.RoundTripper(func(r *http.Request) (*http.Response, error) {
-		if p.at == "" || !ofObjects(r.URL.Path) {
-			return next.RoundTrip(r)
-		}
-		r = r.Clone(r.Context())
-		query := r.URL.Query()
-		query.Set(moment.Parameter, p.at)
-		r.URL.RawQuery = query.Encode()
-		response, err := next.RoundTrip(r)
-		if err == nil && response.StatusCode == http.StatusOK && response.Header.Get(moment.Header) == "" &&
-			!strings.Contains(r.URL.Path, answer.Path) {
-			_ = response.Body.Close()
-			return nil, connect.ErrOlderPeer // it has answered with the present
-		}
-		return response, err
-	})
+// errNoHistory is for a server that has ignored --at, and responded with the present.
+var errNoHistory = errors.New("the server keeps no history, so it is no peer: check the kubeconfig's context")
+
+// wrapper adds the point in time to requests. Only those go through checkLevel, because all others are plain requests of Kubernetes.
+func (p *inThePast) wrapper(checkLevel transport.WrapperFunc) transport.WrapperFunc {
+	return func(next http.RoundTripper) http.RoundTripper {
+		checked := checkLevel(next)
+		return connect.RoundTripper(func(r *http.Request) (*http.Response, error) {
+			if p.at == "" || !ofObjects(r.URL.Path) {
+				return next.RoundTrip(r)
+			}
+			r = r.Clone(r.Context())
+			query := r.URL.Query()
+			query.Set(moment.Parameter, p.at)
+			r.URL.RawQuery = query.Encode()
+			response, err := checked.RoundTrip(r)
+			if err == nil && response.StatusCode == http.StatusOK && response.Header.Get(moment.Header) == "" &&
+				!strings.Contains(r.URL.Path, answer.Path) {
+				_ = response.Body.Close()
+				return nil, errNoHistory
+			}
+			return response, err
+		})
+	}
 }
 
 // ofObjects tells a path of objects from one of discovery.

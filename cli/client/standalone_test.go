@@ -98,7 +98,7 @@ func TestStatusAndSetUseTheAPI(t *testing.T) {
 	}
 }
 
-// TestStatusOfANodeUsesItsSocket: as in 0.2, $KUBECONFIG does not redirect these commands on a node.
+// TestStatusOfANodeUsesItsSocket: $KUBECONFIG does not redirect these commands on a node.
 func TestStatusOfANodeUsesItsSocket(t *testing.T) {
 	useCluster(t, http.NotFoundHandler())
 	absent := filepath.Join(t.TempDir(), "absent")

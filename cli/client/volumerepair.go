@@ -144,8 +144,6 @@ func (c *volumeMigrateCommand) request(dryRun bool) adminapi.VolumeMigration {
 	}
 	if c.Restart {
 		request.Restart = &adminapi.PodRestart{Timeout: c.Timeout}
-	} else if len(c.Claims) == 1 { // a peer of version 0.5 can do that
-		request.ClaimTarget = request.Claims[0]
 	}
 	return request
 }

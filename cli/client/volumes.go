@@ -83,7 +83,7 @@ func (c *volumeListCommand) Run(ctx context.Context, source *connect.Source, std
 	return PrintWithRemarks(std.Out, table, remarks)
 }
 
-// list leaves local volumes out of JSON unless they are asked for: scripts for version 0.3 take every entry for a replicated volume.
+// list leaves local volumes out of JSON unless they are asked for. The manual states that default, and scripts rely on it.
 func (c *volumeListCommand) list(ctx context.Context, source *connect.Source, std stdio.Streams) ([]adminapi.Volume, error) {
 	peer, err := admin(c.Flags, source)
 	if err != nil {
@@ -97,7 +97,7 @@ func (c *volumeListCommand) list(ctx context.Context, source *connect.Source, st
 		return all, err
 	}
 	local, err := peer.VolumeData().ListLocal(ctx)
-	if err != nil && c.Type == "" { // as with an older peer, or without a shard
+	if err != nil && c.Type == "" { // as without a shard
 		fmt.Fprintln(std.Err, "Warning: local volumes are not listed:", stdio.Plain(err.Error()))
 		return all, nil
 	}

@@ -215,7 +215,7 @@ const (
 	logTimeout = 5 * time.Second
 )
 
-// readLastFailure asks the nodes' log archives. It is an addition, so a user without the permission, or an older peer, gets the rest.
+// readLastFailure asks the nodes' log archives. It is an addition, so a user without the permission gets the rest.
 func (e *explanation) readLastFailure(ctx context.Context, a *connect.Cluster, about answer.Ref, until time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()

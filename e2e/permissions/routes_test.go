@@ -17,6 +17,7 @@ import (
 
 	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/imagename"
+	"shoal/internal/rules/protocol"
 	"shoal/peer/pki"
 )
 
@@ -77,7 +78,8 @@ var rows = []row{
 	{"release Releases list", "GET " + releasesPath + "releases", "", readers},
 	{"release Releases list", "GET " + releasesPath + "releases?changes=app", "", readers},
 	{"release Releases get", "GET " + releasesPath + "releases/app", "", "403 404 404 403 403 401 404"},
-	{"release Releases create", "POST " + releasesPath + "releases/app?dryRun=All", `{"manifests": [{"object": ` + configMap + `}]}`, writers},
+	{"release Releases create", "POST " + releasesPath + "releases/app?dryRun=All&level=" + protocol.Current.Decimal(),
+		`{"manifests": [{"object": ` + configMap + `}]}`, writers},
 	{"release Undos create", "POST " + releasesPath + "undos?dryRun=All", "{}", "403 403 422 403 403 401 200"},
 	{"release Previews list", "GET " + releasesPath + "previews", "", readers},
 	{"release Previews get", "GET " + releasesPath + "previews/none", "", "403 404 404 403 403 401 404"},

@@ -61,7 +61,7 @@ func TestDownDeletesTheVolumesThatDockerWould(t *testing.T) {
 	a.run(deploying(project), true)
 	a.run(&up.DownCommand{Project: project}, true)
 
-	// The request of a client of version 0.3.
+	// A request that names no claims, as from a client that cannot read the files.
 	plan := apitest.Must(a.Plan(t.Context(), "shop", releaseapi.Request{Remove: true, RemoveClaims: true}))(t)
 	a.wantPlan(plan, "delete persistentvolumeclaim/late", "keep persistentvolumeclaim/keep", "keep persistentvolumeclaim/old",
 		"stores the bind mount")

@@ -160,7 +160,7 @@ func TestLonghornClassOfTheLastReleaseStaysLocal(t *testing.T) {
 	// As the manual replicates its volumes.
 	w.must(admin.StorageV1().StorageClasses().Delete(t.Context(), "longhorn", metav1.DeleteOptions{}))
 	w.adopt("local-path,longhorn", "longhorn now get replicated volumes")
-	m.request.Node = ""
+	m.request.Claims[0].Node = ""
 	w.must(m.run(m.request, noFault))
 	if r := volumes.Get(w.claim(m.name).Spec.VolumeName); r == nil || r.Want != 3 {
 		t.Errorf("the claim's volume is %+v", r)

@@ -54,7 +54,7 @@ func (w *world) newMigrationFrom(sourceClass, class string) *migration {
 	w.Cleanup(func() { w.must(os.RemoveAll(dir)) })
 	m := &migration{
 		world: w, name: claim.Name, source: "pvc-" + string(claim.UID), dir: dir,
-		request: migrate.Request{ClaimTarget: adminapi.ClaimTarget{Claim: w.namespace + "/" + claim.Name, Class: class, Node: "b"}},
+		request: migrate.Request{Claims: []adminapi.ClaimTarget{{Claim: w.namespace + "/" + claim.Name, Class: class, Node: "b"}}},
 	}
 	path := apitest.Must(nodevolumes.LocalAt(m.dir).Make(m.source))(w)
 	w.must(os.Mkdir(filepath.Join(path, "db"), 0o700))
@@ -176,7 +176,7 @@ func (m *migration) claimCreation() string {
 }
 
 func (m *migration) abort(f fault) error {
-	return m.run(migrate.Request{ClaimTarget: m.request.ClaimTarget, Abort: true}, f)
+	return m.run(migrate.Request{Claims: m.request.Claims, Abort: true}, f)
 }
 
 func (m *migration) wantData(volume string) {
@@ -228,7 +228,7 @@ func (m *migration) wantResult(moved bool) {
 	}
 	m.wantData(pv.Name)
 	for _, r := range volumes.All() {
-		if r.Claim == m.request.Claim && r.Deleted == (r.Name == pv.Name) {
+		if r.Claim == m.request.Claims[0].Claim && r.Deleted == (r.Name == pv.Name) {
 			m.Fatalf("the claim has volume %s, and the record of %s is %+v", pv.Name, r.Name, r)
 		}
 	}

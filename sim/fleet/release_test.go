@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/consensus"
+	"shoal/internal/rules/protocol"
 	"shoal/internal/sleep"
 	"shoal/peer/wire/releaseapi"
 )
@@ -50,7 +51,7 @@ func sendReleaseTo(
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
 	body, _ := json.Marshal(request)
-	call := client.CoreV1().RESTClient().Post().AbsPath(path).Body(body)
+	call := client.CoreV1().RESTClient().Post().AbsPath(path).Param(releaseapi.LevelParameter, protocol.Current.Decimal()).Body(body)
 	if dryRun {
 		call.Param("dryRun", metav1.DryRunAll)
 	}

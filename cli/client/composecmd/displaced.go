@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	units "github.com/docker/go-units"
@@ -42,13 +41,7 @@ func (c *displacedCommand) Run(ctx context.Context, flags *Selection, source *co
 	if err != nil {
 		return err
 	}
-	run := func(pod *corev1.Pod) error {
-		err := c.runIn(ctx, p, pod, std)
-		if err != nil && strings.Contains(err.Error(), "is unknown, or lacks its stream") {
-			return fmt.Errorf("node %s needs version 0.6 for this command", pod.Spec.NodeName)
-		}
-		return err
-	}
+	run := func(pod *corev1.Pod) error { return c.runIn(ctx, p, pod, std) }
 	pods, err := p.running(c.Service, 0)
 	if err == nil {
 		return run(pods[0])

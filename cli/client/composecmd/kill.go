@@ -65,7 +65,7 @@ func (c *killCommand) Run(ctx context.Context, flags *Selection, source *connect
 		p.say("Sending %s to %s", c.Signal, pod.Name)
 		failure := p.signal(ctx, pod, "", c.Signal)
 		if failure != nil && slices.ContainsFunc(goals, func(g *goal) bool { return g.label == label }) {
-			failure = p.deletePods(ctx, []*corev1.Pod{pod}, new(0)) // it has exited already, or its node is too old for signals
+			failure = p.deletePods(ctx, []*corev1.Pod{pod}, new(0)) // it has exited already, or the signal has failed
 		}
 		err = errors.Join(err, failure)
 	}

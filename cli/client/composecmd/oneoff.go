@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -155,11 +154,7 @@ func (p *project) awaitStart(ctx context.Context, pod *corev1.Pod, started func(
 	diagnose := p.diagnoser(watching)
 	return p.follow(ctx, pod, func() (bool, error) {
 		for _, status := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
-			switch end := status.State.Terminated; {
-			case end == nil || end.Reason != "StartError":
-			case strings.Contains(end.Message, podexec.Idle):
-				return true, errTooOld(pod)
-			default:
+			if end := status.State.Terminated; end != nil && end.Reason == "StartError" {
 				return true, &ExitError{Code: exitNotFound, Cause: errors.New(stdio.Plain(end.Message))}
 			}
 		}

@@ -104,18 +104,14 @@ func explain(err error, pod *corev1.Pod) error {
 	text := strings.NewReplacer("Internal error occurred: ", "", "error executing command in container: ", "").Replace(err.Error())
 	cause := errors.New(stdio.Plain(text))
 	switch {
-	case strings.Contains(text, podexec.Marker) && (strings.Contains(text, "container did not start") || strings.Contains(text, "unknown field")):
-		return errTooOld(pod)
+	case strings.Contains(text, podexec.Marker) && strings.Contains(text, "unknown field"): // the option is new in this release
+		return fmt.Errorf("node %s runs a version that does not support this: upgrade it", pod.Spec.NodeName)
 	case !strings.Contains(text, "container did not start"):
 		return cause
 	case strings.Contains(text, "not found") || strings.Contains(text, "no such file"):
 		return &ExitError{Code: exitNotFound, Cause: cause}
 	}
 	return &ExitError{Code: exitNotExecutable, Cause: cause}
-}
-
-func errTooOld(pod *corev1.Pod) error {
-	return fmt.Errorf("node %s runs a version that does not support this: upgrade it", pod.Spec.NodeName)
 }
 
 // operate runs an operation of the node that confirms its end.

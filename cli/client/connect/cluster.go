@@ -53,7 +53,8 @@ func (f Flags) Load(source *Source) (clientcmd.ClientConfig, *rest.Config, error
 	return loader, config, nil
 }
 
-// Connect reads the kubeconfig and chooses a reachable peer. If no peer is reachable, the first request reports it.
+// Connect reads the kubeconfig and chooses a reachable peer. If no peer is reachable, the first request reports it. So does a
+// peer that is more than one release apart.
 func (f Flags) Connect(source *Source) (*Cluster, error) {
 	loader, config, err := f.Load(source)
 	if err != nil {
@@ -64,6 +65,7 @@ func (f Flags) Connect(source *Source) (*Cluster, error) {
 		return nil, err
 	}
 	config = FailOver(func() clientcmd.ClientConfig { return loader })(config)
+	config.Wrap(CheckLevel(config))
 	config.WarningHandler = rest.NewWarningWriter(os.Stderr, rest.WarningWriterOptions{Deduplicate: true}) // the default prints log lines
 	c := &Cluster{Config: config, Host: strings.TrimSuffix(config.Host, "/"), Context: cmp.Or(f.Context, raw.CurrentContext)}
 	if err := source.CheckExpiry(raw, c.Context, config); err != nil {
@@ -75,9 +77,6 @@ func (f Flags) Connect(source *Source) (*Cluster, error) {
 	c.HTTP, err = rest.HTTPClientFor(config)
 	return c, err
 }
-
-// ErrOlderPeer means that the peer does not serve the requested path.
-var ErrOlderPeer = errors.New("the responding peer is an older version that does not support this request: use another peer, or upgrade it")
 
 // Ask sends a request without a body and decodes the JSON response. path includes the query. A refusal returns the API's message.
 func (c *Cluster) Ask(ctx context.Context, method, path string, result any) error {
@@ -101,9 +100,6 @@ func Refusal(response *http.Response) error {
 	var status metav1.Status
 	if json.NewDecoder(response.Body).Decode(&status) == nil && status.Message != "" {
 		return errors.New(stdio.Plain(status.Message))
-	}
-	if response.StatusCode == http.StatusNotFound {
-		return ErrOlderPeer
 	}
 	return errors.New("the API responded with " + response.Status)
 }

@@ -94,7 +94,7 @@ func (c *Client) do(ctx context.Context, method, path string) (*http.Response, e
 }
 
 // ErrNoRegistry is the error for a server without a registry.
-var ErrNoRegistry = errors.New("this cluster has no registry: it needs Shoal 0.3 or later on all peers")
+var ErrNoRegistry = errors.New("the server has no registry, so it is no peer: check the kubeconfig's context")
 
 // ping returns the response to GET /v2/, without its body.
 func (c *Client) ping(ctx context.Context) (*http.Response, error) {

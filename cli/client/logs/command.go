@@ -121,9 +121,7 @@ func Extend(kubectl *cobra.Command, cluster *genericclioptions.ConfigFlags) {
 			return c.search(verb.Context(), args, std)
 		}
 		if c.changed(kubectlFlags) == "" && len(args) > 0 && !c.kubectlServes(verb.Context(), args) {
-			if err := c.search(verb.Context(), args, std); !errors.Is(err, connect.ErrOlderPeer) {
-				return err
-			}
+			return c.search(verb.Context(), args, std)
 		}
 		verb.Run(verb, args)
 		return nil
@@ -161,6 +159,8 @@ func (c *command) search(ctx context.Context, args []string, std stdio.Streams) 
 	if err != nil {
 		return err
 	}
+	config = rest.CopyConfig(config)
+	config.Wrap(connect.CheckLevel(config))
 	cluster := &connect.Cluster{Config: config, Host: strings.TrimSuffix(config.Host, "/")}
 	if cluster.HTTP, err = rest.HTTPClientFor(config); err != nil {
 		return err

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -51,7 +50,7 @@ type Options struct {
 }
 
 // Print writes the matching lines to std.Out, and what is missing to std.Err. With Query.Follow it runs until ctx ends, and then returns nil.
-// Errors: ErrIncomplete, connect.ErrOlderPeer, or the API's refusal.
+// Errors: ErrIncomplete, or the API's refusal.
 func Print(ctx context.Context, cluster *connect.Cluster, options Options, std stdio.Streams) error {
 	p := newPrinter(options, std)
 	err := Stream(ctx, cluster, options.Namespace, options.Query, p.record)
@@ -155,15 +154,8 @@ func request(ctx context.Context, cluster *connect.Cluster, namespace string, qu
 
 func refusal(response *http.Response) error {
 	err := connect.Refusal(response)
-	switch code := response.StatusCode; {
-	case code >= http.StatusInternalServerError || code == http.StatusTooManyRequests:
+	if code := response.StatusCode; code >= http.StatusInternalServerError || code == http.StatusTooManyRequests {
 		return &lostError{err}
-	case code == http.StatusNotFound && strings.Contains(err.Error(), "could not find the requested resource"):
-		return connect.ErrOlderPeer
-	case code == http.StatusForbidden && strings.Contains(err.Error(), logapi.Group): // a cluster of older peers has no role for the group
-		return connect.ErrOlderPeer
-	case code == http.StatusBadRequest && strings.Contains(err.Error(), logapi.UnknownKind): // version 0.4 has no access logs
-		return connect.ErrOlderPeer
 	}
 	return err
 }

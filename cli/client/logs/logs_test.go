@@ -109,15 +109,10 @@ func TestDispatch(t *testing.T) {
 		"-o yaml":                     "use text or json",
 		"live --grep x --previous":    "applies to one existing pod",
 		"svc/web --grep x":            "name a pod or a workload",
-		"old-peer --grep x":           "older version",
 		"--since 1h --since-time now": "only one of",
 	} {
 		var searched string
 		out, _, err := run(t, args, func(w http.ResponseWriter, namespace string, q *logapi.Query) {
-			if strings.Contains(args, "old-peer") {
-				http.Error(w, "404 page not found", http.StatusNotFound)
-				return
-			}
 			searched = fmt.Sprint(namespace, " ", q.Targets, " all")
 			if q.Tail != nil {
 				searched = fmt.Sprint(namespace, " ", q.Targets, " ", *q.Tail)
@@ -135,7 +130,6 @@ const source = `"time": "2026-01-02T03:04:05.678Z", "node": "a", "namespace": "s
 func TestIncompleteResponsesFail(t *testing.T) {
 	for response, want := range map[string]string{
 		`{"trailer": {"node": "b", "state": "unreachable", "reason": "timeout"}}`: "Node b is unreachable",
-		`{"trailer": {"node": "b", "state": "too-old"}}`:                          "Node b is too old",
 		`{"trailer": {"node": "b", "state": "cut", "reason": "\u001b[2J"}}`:       `node b are incomplete: \x1b[2J`,
 		`{"gap": {` + source + `"reason": "a log file is damaged"}}`:              "Lines of db-0/db on node a may be missing: a log file is damaged",
 		`{"line": {`: "the connection to the peer was lost",

@@ -109,18 +109,11 @@ func (p *printer) trailer(t *logapi.Trailer) {
 		return
 	}
 	p.down[t.Node] = true
-	switch t.State {
-	case logapi.Unreachable:
+	if t.State == logapi.Unreachable {
 		p.note("Node %s is unreachable, so its logs are missing: %s.", t.Node, t.Reason)
-	case logapi.TooOld:
-		if p.Query.Access() {
-			p.note("Node %s is too old to keep access logs: upgrade it.", t.Node)
-			return
-		}
-		p.note("Node %s is too old to search its logs: upgrade it, or read a running pod with `peer logs POD`.", t.Node)
-	default:
-		p.note("The logs of node %s are incomplete: %s.", t.Node, t.Reason)
+		return
 	}
+	p.note("The logs of node %s are incomplete: %s.", t.Node, t.Reason)
 }
 
 // summarize explains what the stored lines do not show.

@@ -3,10 +3,8 @@ package releases
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
@@ -15,17 +13,11 @@ import (
 
 // In the methods for previews, the namespace of the client is the parent.
 
-// ErrNoPreviews is returned if the server knows no previews.
-var ErrNoPreviews = errors.New("previews need Shoal 0.6 or later on all peers: upgrade the cluster")
-
 func previewCall[T any](ctx context.Context, c *Client, request func() *rest.Request) (value *T, err error) {
 	err = c.retry(ctx, func() error {
 		value, err = decode[T](request().Timeout(writeTimeout).Do(ctx))
 		return err
 	})
-	if apierrors.IsMethodNotSupported(err) || errors.Is(err, ErrUnsupported) {
-		return nil, ErrNoPreviews
-	}
 	return value, err
 }
 

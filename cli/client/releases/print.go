@@ -44,7 +44,7 @@ func PrintPlan(w io.Writer, plan *releaseapi.Result) {
 	fmt.Fprint(w, printable(text.String()))
 }
 
-// details returns the lines below an object. A peer of version 0.4 sends only fields.
+// details returns the lines below an object. Only the objects of a Compose project have details.
 func details(change releaseapi.Change) []string {
 	switch fields := change.Fields; {
 	case len(change.Details) > 0:

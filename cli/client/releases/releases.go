@@ -25,10 +25,10 @@ import (
 	"shoal/peer/wire/releaseapi"
 )
 
-// ErrUnsupported is returned if the server has no release API.
-var ErrUnsupported = errors.New("this cluster does not support releases: upgrade all peers to Shoal 0.3 or later")
+// ErrNoPeer is returned if the server has no release API.
+var ErrNoPeer = errors.New("the server has no release API, so it is no peer: check the kubeconfig's context")
 
-// ErrOlderPeer is returned if the server does not know an option of the request.
+// ErrOlderPeer is returned if the request has an option that is new in this release, and the peer still runs the last one.
 var ErrOlderPeer = errors.New("the peer that was asked is too old for this request, so nothing was changed: upgrade all peers")
 
 // ErrUnknownOutcome is returned if a commit was sent but no response arrived.
@@ -105,34 +105,26 @@ func (c *Client) Current(ctx context.Context, name string) (*releaseapi.Release,
 	return decode[releaseapi.Release](c.request(http.MethodGet, releaseapi.Releases, name).Param("current", "true").Timeout(readTimeout).Do(ctx))
 }
 
-// Storage describes the cluster's storage for a release, which need not exist. It is empty if the peer is older than version 0.5.
+// Storage describes the cluster's storage for a release, which need not exist.
 func (c *Client) Storage(ctx context.Context, name string) (releaseapi.Storage, error) {
 	request := c.request(http.MethodGet, releaseapi.Releases, name).Param(releaseapi.StorageParameter, "true").Timeout(readTimeout)
 	storage, err := decode[releaseapi.Storage](request.Do(ctx))
-	switch {
-	case apierrors.IsNotFound(err), errors.Is(err, ErrUnsupported):
-		return releaseapi.Storage{}, nil
-	case err != nil:
+	if err != nil {
 		return releaseapi.Storage{}, err
 	}
 	return *storage, nil
 }
 
-// Cluster describes the cluster for a release, which need not exist, with the routes of some hostnames. It is not Known if the peer is older than
-// version 0.6.
+// Cluster describes the cluster for a release, which need not exist, with the routes of some hostnames.
 func (c *Client) Cluster(ctx context.Context, name string, hosts []string) (*releaseapi.Cluster, error) {
 	request := c.request(http.MethodGet, releaseapi.Releases, name).Param(releaseapi.ClusterParameter, "true").Timeout(readTimeout)
 	for _, host := range hosts {
 		request.Param(releaseapi.HostParameter, host)
 	}
-	cluster, err := decode[releaseapi.Cluster](request.Do(ctx))
-	if apierrors.IsNotFound(err) || errors.Is(err, ErrUnsupported) {
-		return &releaseapi.Cluster{}, nil
-	}
-	return cluster, err
+	return decode[releaseapi.Cluster](request.Do(ctx))
 }
 
-// Variables compares the stored variables of a release with its services. The result is empty with an error, and from a peer before version 0.7.
+// Variables compares the stored variables of a release with its services. The result is empty with an error.
 func (c *Client) Variables(ctx context.Context, name string) (*releaseapi.Variables, error) {
 	request := c.request(http.MethodGet, releaseapi.Releases, name).Param(releaseapi.VariablesParameter, "true").Timeout(readTimeout)
 	list, err := decode[releaseapi.Variables](request.Do(ctx))
@@ -167,7 +159,7 @@ func (c *Client) post(ctx context.Context, body any, dryRun bool, path ...string
 		return nil, err
 	}
 	request := c.request(http.MethodPost, path...).SetHeader("Content-Type", "application/json").Body(data).Timeout(writeTimeout)
-	request.Param(releaseapi.LevelParameter, strconv.Itoa(int(protocol.Current)))
+	request.Param(releaseapi.LevelParameter, protocol.Current.Decimal())
 	if c.Origin != nil {
 		origin, _ := json.Marshal(c.Origin) // only strings
 		request.Param(releaseapi.OriginParameter, string(origin))
@@ -237,7 +229,7 @@ func transient(err error) bool {
 		return code == http.StatusTooManyRequests || code >= http.StatusInternalServerError && code != http.StatusInsufficientStorage
 	}
 	var untrusted *tls.CertificateVerificationError
-	return !errors.Is(err, ErrUnsupported) && !errors.Is(err, ErrOlderPeer) && !errors.As(err, &untrusted)
+	return !errors.Is(err, ErrNoPeer) && !errors.Is(err, ErrOlderPeer) && !errors.As(err, &untrusted)
 }
 
 func decode[T any](result rest.Result) (*T, error) {
@@ -249,7 +241,7 @@ func decode[T any](result rest.Result) (*T, error) {
 		var status apierrors.APIStatus
 		if apierrors.IsNotFound(err) && errors.As(err, &status) {
 			if details := status.Status().Details; details == nil || details.Name == "" {
-				return nil, ErrUnsupported
+				return nil, ErrNoPeer
 			}
 		}
 		return nil, err

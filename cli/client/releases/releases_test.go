@@ -26,8 +26,8 @@ func clientOf(t *testing.T, handler http.HandlerFunc) *Client {
 	return client
 }
 
-func TestClientRecognizesAnOlderServer(t *testing.T) {
-	if _, err := clientOf(t, http.NotFound).Plan(t.Context(), "app", releaseapi.Request{}); !errors.Is(err, ErrUnsupported) {
+func TestClientRecognizesAServerThatIsNoPeer(t *testing.T) {
+	if _, err := clientOf(t, http.NotFound).Plan(t.Context(), "app", releaseapi.Request{}); !errors.Is(err, ErrNoPeer) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -60,7 +60,7 @@ func (c *Client) Wait(ctx context.Context, release *releaseapi.Release, progress
 	return release, nil
 }
 
-// WaitUntilGone follows a removal until the pods and claims that it deleted are gone, or overdue. A peer of version 0.3 reports none.
+// WaitUntilGone follows a removal until the pods and claims that it deleted are gone, or overdue.
 func (c *Client) WaitUntilGone(ctx context.Context, removal *releaseapi.Release, progress func(Progress)) error {
 	err := sleep.Until(ctx, sleep.Poll{Every: c.Interval, Timeout: sleep.Forever}, func() (string, error) {
 		next, err := c.reread(ctx, removal)

@@ -137,7 +137,7 @@ func (r *run) stage(ctx context.Context, h *host) error {
 	}
 	h.staged = strings.TrimSpace(out)
 	h.binary = h.staged + "/bin/peer"
-	return nil
+	return h.checkStaged(ctx)
 }
 
 // uploading announces an upload, and returns a reader that reports its progress.

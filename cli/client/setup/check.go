@@ -101,6 +101,9 @@ func (r *run) members(ctx context.Context) ([]adminapi.PeerStatus, error) {
 			return nil, first.failure(errors.New("it is a witness or behind NAT: name another node of the cluster first"))
 		}
 	}
+	if _, err := first.checkNodes(ctx, status); isLevelError(err) { // without quorum the Nodes cannot be read, and this command may restore it
+		return nil, err
+	}
 	return slices.Concat(status.Peers, status.Guests), nil
 }
 
@@ -126,6 +129,8 @@ func (r *run) checkHost(ctx context.Context, h *host) error {
 		if err := r.stage(ctx, h); err != nil {
 			return err
 		}
+	} else if err := checkBinary(h.version, "its installed Shoal", "upgrade or remove "+h.binary); err != nil {
+		return err
 	}
 	r.say(h, "checking the kernel, ports and firewall")
 	return h.examine(ctx)
@@ -144,11 +149,7 @@ func (h *host) examine(ctx context.Context) error {
 		script += " --config " + configPath
 	}
 	h.report = hostcheck.Report{}
-	err := h.decode(ctx, script, &h.report)
-	if err != nil && h.archive == nil && strings.Contains(err.Error(), "check-host") {
-		return errors.New("its installed version of Shoal is older than 0.3: upgrade or remove " + h.binary)
-	}
-	return err
+	return h.decode(ctx, script, &h.report)
 }
 
 // checkPorts lets every new host respond on its ports while the others try them. A closed UDP 51820 would otherwise show only later, as

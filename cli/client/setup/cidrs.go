@@ -10,7 +10,7 @@ import (
 	"shoal/internal/cidrs"
 )
 
-// clusterCIDRs are invalid if a binary of version 0.3 did not report them.
+// clusterCIDRs are the CIDRs of pods and Services, and those of IPv6 in a dual-stack cluster.
 type clusterCIDRs struct {
 	pods, services netip.Prefix
 	ipv6           []netip.Prefix
@@ -56,7 +56,7 @@ func (r *run) useCIDRs(ctx context.Context, c clusterCIDRs, whose string) error 
 				collisions = append(collisions, fmt.Errorf("its %s collides with %s", use.What, fmt.Sprintf(whose, cidr)))
 			}
 		}
-		if len(collisions) > 0 || !c.pods.IsValid() || !h.report.PodCIDR.IsValid() {
+		if len(collisions) > 0 {
 			return errors.Join(collisions...)
 		}
 		if !h.config.hasPodCIDR && c.pods != h.report.PodCIDR {

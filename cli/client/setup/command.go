@@ -167,6 +167,9 @@ func (r *run) open(ctx context.Context) error {
 			break
 		}
 	}
+	if err := checkLevels(r.hosts...); err != nil {
+		return err
+	}
 	return errors.Join(failures...)
 }
 
@@ -225,8 +228,8 @@ func (*run) each(hosts []*host, step func(*host) error) error {
 
 // failure names the host in an error, and escapes what the host printed.
 func (h *host) failure(err error) error {
-	if err == nil {
-		return nil
+	if err == nil || isLevelError(err) {
+		return err
 	}
 	lines := strings.Split(err.Error(), "\n")
 	for i, line := range lines {

@@ -34,6 +34,8 @@ type facts struct {
 	// binary is the path of `peer`, or empty. packaged says that a .deb or .rpm installed it.
 	binary   string
 	packaged bool
+	// version is what `peer version` of that binary prints, or empty.
+	version string
 	// running says that peer.service is active.
 	running bool
 	config  config
@@ -54,9 +56,11 @@ if [ -d "${DESTDIR:-}"/run/systemd/system ]; then
 	echo systemd=1
 	if systemctl is-active --quiet peer; then echo running=1; fi
 fi
-if [ -x ` + prefixDir + `/bin/peer ]; then echo "binary=${DESTDIR:-}/usr/local/bin/peer"
-elif [ -x "${DESTDIR:-}"/usr/bin/peer ]; then echo "binary=${DESTDIR:-}/usr/bin/peer"; echo packaged=1
-fi`
+if [ -x ` + prefixDir + `/bin/peer ]; then binary="${DESTDIR:-}/usr/local/bin/peer"
+elif [ -x "${DESTDIR:-}"/usr/bin/peer ]; then binary="${DESTDIR:-}/usr/bin/peer"; echo packaged=1
+else binary=
+fi
+if [ -n "$binary" ]; then echo "binary=$binary"; echo "version=$("$binary" version 2>/dev/null </dev/null)"; fi`
 
 func inspect(ctx context.Context, shell *remote.Shell) (facts, error) {
 	out, err := shell.Run(ctx, factsScript)
@@ -104,6 +108,7 @@ func parseFacts(out string, now time.Time) facts {
 	f := facts{
 		system: values.Get("system"), machine: values.Get("machine"), hostname: values.Get("hostname"), missing: values["missing"],
 		systemd: values.Has("systemd"), binary: values.Get("binary"), packaged: values.Has("packaged"), running: values.Has("running"),
+		version: values.Get("version"),
 	}
 	if seconds, err := strconv.ParseInt(values.Get("time"), 10, 64); err == nil {
 		f.skew = time.Unix(seconds, 0).Sub(now)

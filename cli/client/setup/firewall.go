@@ -2,12 +2,9 @@ package setup
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
-
-	"shoal/cli/client/setup/remote"
 )
 
 // firewallQuestion follows the warnings that name the firewalls.
@@ -16,7 +13,7 @@ const firewallQuestion = "Shoal can keep exceptions for pod traffic in these fir
 
 // offerFirewallFix asks for the hosts whose firewall needs the fix. The consent covers only those.
 func (r *run) offerFirewallFix(ctx context.Context) {
-	needs := func(h *host) bool { return h.report.Remedy != "" }
+	needs := func(h *host) bool { return h.report.Firewall != "" }
 	if r.FixFirewall || !r.MayAsk(r.std) || !slices.ContainsFunc(r.hosts, needs) || r.Confirm(ctx, r.std, firewallQuestion) != nil {
 		return
 	}
@@ -30,29 +27,12 @@ func (r *run) fixFirewall(ctx context.Context, h *host) error {
 	if !r.FixFirewall && !h.fixFirewall || h.report.Witness || h == r.member { // the user has not named the member
 		return nil
 	}
-	_, err := h.shell.Run(ctx, h.peer("fix-firewall", "--help"))
-	if errors.As(err, new(*remote.ScriptError)) {
-		return r.fixFirewallOnce(ctx, h)
-	}
 	out, err := h.shell.Run(ctx, h.peer("fix-firewall", "--yes"))
 	if err != nil {
 		return fmt.Errorf("fix the firewall: %w", err)
 	}
 	for line := range strings.Lines(out) {
 		r.say(h, "%s", strings.TrimRight(line, "\n"))
-	}
-	return nil
-}
-
-// fixFirewallOnce is for a binary of version 0.3, which only reports commands.
-func (r *run) fixFirewallOnce(ctx context.Context, h *host) error {
-	r.say(h, "this version has no lasting firewall fix: after `peer upgrade`, run `sudo peer fix-firewall` there")
-	if h.report.Remedy == "" {
-		return nil
-	}
-	r.say(h, "running: %s", h.report.Remedy)
-	if _, err := h.shell.Run(ctx, h.report.Remedy); err != nil {
-		return fmt.Errorf("fix the firewall: %w", err)
 	}
 	return nil
 }

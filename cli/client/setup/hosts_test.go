@@ -32,6 +32,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/setup/hostcheck"
 	"shoal/cli/client/stdio"
+	"shoal/internal/rules/protocol"
 )
 
 // site is a set of hosts that are directories. The command's scripts and install.sh run in a real shell; testdata stands in for ssh, sudo,
@@ -51,6 +52,7 @@ func newSite(t *testing.T, hosts ...string) *site {
 	s.must(err)
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	t.Setenv("HOSTS", s.dir)
+	t.Setenv("RELEASE", protocol.Current.String())
 	t.Setenv("KUBECONFIG", s.kubeconfig)
 	s.serveAPI()
 	s.pack("amd64")
@@ -137,16 +139,16 @@ func (s *site) files() string {
 	return strings.Join(slices.Sorted(strings.Lines(string(out))), "")
 }
 
-// try runs `peer setup` with a command line, and returns its output.
-// try runs a command line of `peer node` or of `restore-cluster`, in which $from names the archives. Any other line is one of `peer setup`.
+// try runs a command line of `peer node`, `restore-cluster` or `upgrade`, in which $from names the archives. Any other line is one of `peer setup`.
 func (s *site) try(line string) (string, error) {
 	s.t.Helper()
 	var root struct {
 		Setup          Command        `cmd:""`
 		Node           NodeCommands   `cmd:""`
 		RestoreCluster RestoreCommand `cmd:""`
+		Upgrade        UpgradeCommand `cmd:""`
 	}
-	if !strings.HasPrefix(line, "node ") && !strings.HasPrefix(line, "restore-cluster ") {
+	if first, _, _ := strings.Cut(line, " "); !slices.Contains([]string{"node", "restore-cluster", "upgrade"}, first) {
 		line = "setup $from " + line
 	}
 	parser, err := kong.New(&root)

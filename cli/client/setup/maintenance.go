@@ -44,7 +44,7 @@ func (r *run) controller(ctx context.Context, h *host) (*host, error) {
 	}
 	found, err := r.recordedPeer(ctx, h.clusterID)
 	if err != nil {
-		return nil, fmt.Errorf("it is a guest or a witness, for which a full peer has to act: %w", err)
+		return nil, withAdvice("it is a guest or a witness, for which a full peer has to act", err)
 	}
 	return found, nil
 }
@@ -70,6 +70,9 @@ func (r *run) firstFullPeer(ctx context.Context, config *clientcmdapi.Config, cl
 			err = errors.New("it no longer belongs to the cluster")
 		}
 		if err == nil {
+			if err := checkLevels(h); err != nil {
+				return nil, err
+			}
 			err = h.checkMember(ctx)
 		}
 		if err == nil && h.servesAPI() {
@@ -123,9 +126,6 @@ func (e evacuation) script(stage string) string {
 
 func (e evacuation) plan(ctx context.Context) (plan evacuate.Plan, err error) {
 	err = e.controller.decode(ctx, e.script("plan"), &plan)
-	if text := fmt.Sprint(err); strings.Contains(text, "unexpected argument evacuate") || strings.Contains(text, adminapi.ErrUnknownCall.Error()) {
-		err = fmt.Errorf("%s runs a version before 0.5: run `peer upgrade` first", e.controller.name())
-	}
 	return plan, err
 }
 
@@ -175,7 +175,7 @@ func (r *run) unchanged(err error) error {
 	case errors.Is(err, errDryRun):
 		r.print(r.std.Out, "Dry run: no host was changed.")
 		return nil
-	case strings.HasSuffix(err.Error(), "nothing was changed"):
+	case isLevelError(err), strings.HasSuffix(err.Error(), "nothing was changed"):
 		return err
 	}
 	return fmt.Errorf("%w\nNo host was changed", err)

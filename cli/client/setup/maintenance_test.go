@@ -59,8 +59,8 @@ func TestRemovalRefusals(t *testing.T) {
 		"node remove --yes root@c":               "c: it belongs to no cluster",
 		"node remove --yes root@gone":            "peer help node-maintenance remove-a-failed-node",
 		"node replace $from --yes root@a root@a": "same name",
-		"node remove --yes root@b":               "run `peer upgrade` first", // like version 0.4, the stand-in has no `peer evacuate`
-		"node replace $from --yes root@b root@c": "run `peer upgrade` first",
+		"node remove --yes root@b":               "no plan can be made",
+		"node replace $from --yes root@b root@c": "no plan can be made",
 	} {
 		s.refuses(line, want)
 	}

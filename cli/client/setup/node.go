@@ -114,7 +114,7 @@ func (c NodeCommand) connect(ctx context.Context, r *run) (*host, error) {
 		maps.DeleteFunc(config.Clusters, func(name string, _ *clientcmdapi.Cluster) bool { return slices.Contains(c.Avoid, path.Base(name)) })
 		h, err := r.firstFullPeer(ctx, config, clusterID)
 		if err != nil {
-			return nil, fmt.Errorf("this command runs on a node, over SSH; name a full peer with --host: %w", err)
+			return nil, withAdvice("this command runs on a node, over SSH; name a full peer with --host", err)
 		}
 		return h, nil
 	}
@@ -131,6 +131,8 @@ func (c NodeCommand) connect(ctx context.Context, r *run) (*host, error) {
 		err = errors.New("it has no peer installed")
 	case clusterID != "" && h.clusterID != "" && h.clusterID != clusterID:
 		err = fmt.Errorf("it belongs to another cluster than the context %q: choose its cluster with --context", config.CurrentContext)
+	default:
+		err = checkLevels(h)
 	}
 	return h, h.failure(err)
 }

@@ -3,7 +3,6 @@ package setup
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -90,7 +89,7 @@ func (c *addCommand) connectMember(ctx context.Context, r *run) (*host, error) {
 	}
 	member, err := r.firstFullPeer(ctx, config, "")
 	if err != nil {
-		return nil, fmt.Errorf("name a full peer of the cluster with --via, or create a cluster with `peer setup`: %w", err)
+		return nil, withAdvice("name a full peer of the cluster with --via, or create a cluster with `peer setup`", err)
 	}
 	return member, nil
 }

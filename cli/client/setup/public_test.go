@@ -41,7 +41,7 @@ func TestPublicAddressIsSavedOutsideTheConfiguration(t *testing.T) {
 	}
 	s.wants(s.read("a/var/lib/shoal/public-address"), "203.0.113.7")
 	if config := s.read("a/etc/shoal/peer.yaml"); strings.Contains(config, "203.0.113.7") {
-		t.Errorf("version 0.3 would not start with:\n%s", config)
+		t.Errorf("the address is in the configuration:\n%s", config)
 	}
 }
 

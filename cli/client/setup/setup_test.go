@@ -131,7 +131,7 @@ func TestSetupWarnsOfDockerAndProxies(t *testing.T) {
 	for flag, fixes := range map[string]bool{"": false, "--yes": false, "--fix-firewall": true} {
 		s := newSite(t, "a")
 		s.report("a", func(r *hostcheck.Report) {
-			r.Firewall, r.Remedy, r.InUse = "the firewall drops", `echo fixed >"$DESTDIR/firewall"`, []hostcheck.Port{"tcp/127.0.0.2:80"}
+			r.Firewall, r.InUse = "the firewall drops", []hostcheck.Port{"tcp/127.0.0.2:80"}
 		})
 		warnings, _, _ := strings.Cut(s.setup(flag+" a"), "installing")
 		s.wants(warnings, "Warning: a: the firewall drops", "Warning: a: TCP 80 is in use")
@@ -142,13 +142,11 @@ func TestSetupWarnsOfDockerAndProxies(t *testing.T) {
 }
 
 func TestSetupFixesFirewalls(t *testing.T) {
-	s := newSite(t, "a", "old", "guest")
+	s := newSite(t, "a", "b", "guest")
 	s.setup("a")
-	s.write("old/old", "")
-	s.report("old", func(r *hostcheck.Report) { r.Remedy = `echo once >"$DESTDIR/firewall"` })
-	s.wants(s.setup("--fix-firewall a old --guest guest"), "old: this version has no lasting firewall fix")
-	for host, want := range map[string]string{"a": "lasting", "old": "once", "guest": "lasting"} {
-		s.wants(s.read(host+"/firewall"), want)
+	s.setup("--fix-firewall a b --guest guest")
+	for _, host := range []string{"a", "b", "guest"} {
+		s.wants(s.read(host+"/firewall"), "lasting")
 	}
 }
 

@@ -8,8 +8,9 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
@@ -80,7 +81,7 @@ func (r *run) upgrader(ctx context.Context, named string) (*host, error) {
 	if named == "" {
 		h, err := r.recordedPeer(ctx, "")
 		if err != nil {
-			return nil, fmt.Errorf("name a full peer with --host: %w", err)
+			return nil, withAdvice("name a full peer with --host", err)
 		}
 		return h, nil
 	}
@@ -130,18 +131,19 @@ func (r *run) uploadArchives(ctx context.Context, h *host) (files []string, err 
 }
 
 // otherArchives finds the archives for the architectures that the host does not have. That of a witness is unknown, because it has no Node.
+// It refuses a cluster with a node that is too old.
 func (h *host) otherArchives(ctx context.Context, dir string) (archives []*archive, err error) {
 	status, err := h.status(ctx)
 	if err != nil {
 		return nil, err
 	}
-	out, err := h.shell.Run(ctx, h.peer("get", "nodes", "-o", "jsonpath={.items[*].status.nodeInfo.architecture}"))
+	nodes, err := h.checkNodes(ctx, status)
 	if err != nil {
 		return nil, err
 	}
 	hasWitness := slices.ContainsFunc(status.Peers, func(p adminapi.PeerStatus) bool { return p.Witness && !p.Gone() })
 	for _, arch := range []string{"amd64", "arm64"} {
-		needed := slices.Contains(strings.Fields(out), arch)
+		needed := slices.ContainsFunc(nodes, func(node corev1.Node) bool { return node.Status.NodeInfo.Architecture == arch })
 		if arch == h.arch() || !needed && !hasWitness {
 			continue
 		}

@@ -6,10 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"shoal/internal/netreport"
-	"shoal/peer/wire/adminapi"
 )
 
 // verify tests that every host runs pods, and that their network works.
@@ -81,11 +79,6 @@ func (h *host) runCheck(ctx context.Context, command string) (netreport.Node, er
 	// A failed check exits with 1 too, after it has printed its result.
 	out, err := h.shell.Run(ctx, "result=$("+h.peer(command, "-o", "json", h.name())+`) || [ -n "$result" ]; printf %s "$result"`)
 	if err != nil {
-		// The binary or the running peer is older than the command.
-		text := err.Error()
-		if strings.Contains(text, "unexpected argument "+command) || strings.Contains(text, adminapi.ErrUnknownCall.Error()) {
-			return netreport.Node{Outcome: netreport.Skipped, Detail: "the node runs an older version, which has no check"}, nil
-		}
 		return netreport.Node{}, err
 	}
 	var results []netreport.Node

@@ -21,9 +21,11 @@ func TestSetupFailsUntilTheNetworkCheckPasses(t *testing.T) {
 	}
 
 	s.must(os.Remove(filepath.Join(s.dir, "b/network.json")))
-	s.write("a/old", "")
-	s.wants(s.setup("a b"), "a: the pod network was not checked: the node runs an older version", "b: the pod network works", "Cluster of-a is ready")
+	s.write("a/network.json", skippedCheck)
+	s.wants(s.setup("a b"), "a: the pod network was not checked: it is a witness", "b: the pod network works", "Cluster of-a is ready")
 }
+
+const skippedCheck = `[{"outcome": "skipped", "detail": "it is a witness"}]`
 
 const brokenPods = `[{"outcome": "failed", "probes": [{"outcome": "failed", "problem": "a container cannot be started: why", "fix": "repair it"}]}]`
 
@@ -42,10 +44,10 @@ func TestSetupFailsUntilEveryHostRunsPods(t *testing.T) {
 	}
 
 	s.must(os.Remove(filepath.Join(s.dir, "b/pods.json")))
-	s.write("a/old", "")
-	s.write("guest/old", "")
-	const older = ": no test pod was started: the node runs an older version"
-	s.wants(s.setup("a b --guest guest"), "b: a test pod works", "a"+older, "guest"+older, "is ready. Nodes")
+	s.write("a/pods.json", skippedCheck)
+	s.write("guest/pods.json", skippedCheck)
+	const skipped = ": no test pod was started: it is a witness"
+	s.wants(s.setup("a b --guest guest"), "b: a test pod works", "a"+skipped, "guest"+skipped, "is ready. Nodes")
 }
 
 func TestReplaceMovesNothingToAHostThatRunsNoPods(t *testing.T) {

@@ -81,18 +81,12 @@ func (c *DownCommand) prepareRemoval(ctx context.Context, std stdio.Streams, t *
 // remove plans and commits the removal of the whole release.
 func (c *DownCommand) remove(ctx context.Context, std stdio.Streams, t *target, request releaseapi.Request) error {
 	plan, err := t.releases.Plan(ctx, t.release, request)
-	if errors.Is(err, releases.ErrOlderPeer) && len(request.KeepClaims) == 0 {
-		request = releaseapi.Request{Remove: true, RemoveClaims: true} // version 0.3 deletes all claims anyway
-		plan, err = t.releases.Plan(ctx, t.release, request)
-	}
 	switch {
 	case apierrors.IsNotFound(err) && c.MayBeAbsent:
 		fmt.Fprintf(std.Out, "There is no %s.\n", t)
 		return nil
 	case apierrors.IsNotFound(err):
 		return fmt.Errorf("there is no %s", t)
-	case errors.Is(err, releases.ErrOlderPeer):
-		return fmt.Errorf("version 0.3 would also delete the claims %s: %w", strings.Join(request.KeepClaims, ", "), releases.ErrOlderPeer)
 	case err != nil:
 		return err
 	case plan.UpToDate:
@@ -156,7 +150,7 @@ func printRemoval(out io.Writer, t *target, request releaseapi.Request, plan *re
 }
 
 // request checks that the release is this project's, and names the claims that Docker would keep or delete. The cluster knows the
-// deployed files, but Docker goes by the present ones, and a peer of version 0.3 would keep nothing.
+// deployed files, but Docker goes by the present ones.
 func (c *DownCommand) request(ctx context.Context, std stdio.Streams, t *target) (releaseapi.Request, error) {
 	request := releaseapi.Request{Remove: true, RemoveClaims: c.Volumes || c.AllVolumes, RemoveAllClaims: c.AllVolumes}
 	project, err := c.presentProject(ctx, t)

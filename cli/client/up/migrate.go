@@ -2,7 +2,6 @@ package up
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -90,11 +89,8 @@ func (m *migration) call(ctx context.Context, dryRun bool, progress func(string)
 	}
 	m.orderStops(request.Restart)
 	err := adminapi.NewRemoteClient(m.cluster.HTTP, m.cluster.Host).VolumeData().Migrate(ctx, request, progress)
-	switch {
-	case err == nil:
+	if err == nil {
 		return nil
-	case errors.Is(err, adminapi.ErrNotRemote):
-		err = errors.New("the peer is too old to migrate for `peer up`: upgrade it, or run `peer volume migrate` on a node")
 	}
 	// The Compose file has the size here.
 	text := strings.ReplaceAll(stdio.Plain(err.Error()), "with --size", "with x-shoal.size on the volume, or x-shoal.volumes.size")

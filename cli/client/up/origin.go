@@ -2,7 +2,6 @@ package up
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/url"
 	"os"
@@ -17,7 +16,6 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/compose/load"
 	"shoal/cli/client/git"
-	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
 	"shoal/peer/wire/releaseapi"
 )
@@ -30,7 +28,7 @@ func (p *Project) checkOrigin(ctx context.Context, std stdio.Streams, t *target,
 	t.recordCommit(ctx, std, project.WorkingDir)
 	deployed, err := t.releases.Get(ctx, t.release, 0)
 	switch {
-	case apierrors.IsNotFound(err), apierrors.IsForbidden(err), errors.Is(err, releases.ErrUnsupported): // the plan reports what is missing
+	case apierrors.IsNotFound(err), apierrors.IsForbidden(err): // the plan reports what is missing
 		return nil
 	case err != nil:
 		return err

@@ -2,7 +2,6 @@ package up
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -33,7 +32,7 @@ func (p *Project) adoptStage(ctx context.Context, source *connect.Source) error 
 	}
 	revisions, err := client.List(ctx)
 	switch {
-	case apierrors.IsForbidden(err), errors.Is(err, releases.ErrUnsupported): // the command reports that, with advice
+	case apierrors.IsForbidden(err): // the command reports that, with advice
 		return nil
 	case err != nil && !apierrors.IsNotFound(err):
 		return fmt.Errorf("list the releases in namespace %s: %w", p.Namespace, err)

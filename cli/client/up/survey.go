@@ -24,8 +24,7 @@ import (
 )
 
 // survey reads what the conversion needs of the cluster, and runs more beside it. What the user may not read outside the namespace comes from the
-// release API; with a peer of version 0.5 it stays unknown. The claims are required: without them, a directory that holds data could be replaced
-// by this machine's files.
+// release API. The claims are required: without them, a directory that holds data could be replaced by this machine's files.
 func (t *target) survey(ctx context.Context, project *compose.Project, more func(context.Context) error) (compose.Cluster, error) {
 	var cluster compose.Cluster
 	var balancers []corev1.Service
@@ -35,14 +34,14 @@ func (t *target) survey(ctx context.Context, project *compose.Project, more func
 		group.Go(func() error {
 			err := read()
 			if apierrors.IsServiceUnavailable(err) && instead != nil { // the shard of another namespace is down
-				if facts, _ := served(); facts != nil && facts.Known { // err names that shard
+				if facts, _ := served(); facts != nil { // err names that shard
 					instead(facts)
 					return nil
 				}
 			}
 			if apierrors.IsForbidden(err) && instead != nil {
 				var facts *releaseapi.Cluster
-				if facts, err = served(); err == nil && facts.Known {
+				if facts, err = served(); err == nil {
 					instead(facts)
 				}
 			}

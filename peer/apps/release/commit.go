@@ -121,9 +121,6 @@ func (s *session) attempt(ctx context.Context, d *draft, all map[string]record.H
 	if err := s.checkJobs(ctx, d, head, dryRun); err != nil {
 		return nil, err
 	}
-	if err := s.checkStoredVariables(ctx, d); err != nil {
-		return nil, err
-	}
 	if err := s.orderDeliveries(ctx, d); err != nil {
 		return nil, err
 	}

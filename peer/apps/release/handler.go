@@ -70,12 +70,14 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) (any, error) {
 	if errs := validation.IsDNS1123Label(info.Name); info.Name != "" && len(errs) > 0 {
 		return nil, refuse("invalid release name %q: %s", info.Name, errs[0])
 	}
+	if err := checkLevel(r.URL.Query(), info.Resource == releaseapi.Undos && isFromCommand(r.URL.Query())); err != nil {
+		return nil, err
+	}
 	session, err := s.newSession(info.Namespace, caller)
 	if err != nil {
 		return nil, err
 	}
 	session.interruptsJobs = r.URL.Query().Get(releaseapi.InterruptParameter) == "true"
-	session.oldClient = mayPredate06(r.URL.Query())
 	if info.Resource == releaseapi.Previews {
 		return session.servePreviews(w, r, info)
 	}
@@ -101,6 +103,9 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) (any, error) {
 		return session.get(r.Context(), info.Name, r.URL.Query())
 	case info.Resource == releaseapi.Releases && info.Verb == "create" && named:
 		return post(s, w, r, func(ctx context.Context, body releaseapi.Request, dryRun bool) (*releaseapi.Result, error) {
+			if err := checkLevel(r.URL.Query(), needsLevel(body)); err != nil {
+				return nil, err
+			}
 			d := &draft{name: info.Name, Request: body}
 			origin := r.URL.Query().Get(releaseapi.OriginParameter)
 			if len(origin) > maxOrigin || origin != "" && json.Unmarshal([]byte(origin), &d.origin) != nil {

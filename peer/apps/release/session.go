@@ -40,8 +40,6 @@ type session struct {
 	reverted []manifest.Object
 	// interruptsJobs is releaseapi.InterruptParameter.
 	interruptsJobs bool
-	// oldClient is set if the client may be of 0.5 or earlier.
-	oldClient bool
 	// warnings are those of the current attempt, including the API's. subject prefixes the API's.
 	warnings []string
 	subject  string
@@ -145,13 +143,8 @@ var errOutdated = errors.New("nothing was applied: run the command again to see 
 // maxAttempts is high because the status of a workload changes often during a rollout, and each change is a conflict.
 const maxAttempts = 10
 
-// repeat runs an attempt again while it loses races, or waits for a Job on behalf of an old client.
+// repeat runs an attempt again while it loses races. The result has the warnings of its own attempt.
 func (s *session) repeat(ctx context.Context, attempt func() (*releaseapi.Result, error)) (*releaseapi.Result, error) {
-	return s.awaitJobs(ctx, func() (*releaseapi.Result, error) { return s.repeatRaced(ctx, attempt) })
-}
-
-// repeatRaced gives the result the warnings of its own attempt.
-func (s *session) repeatRaced(ctx context.Context, attempt func() (*releaseapi.Result, error)) (*releaseapi.Result, error) {
 	for n := 1; ; n++ {
 		s.warnings = nil
 		s.claims = nil

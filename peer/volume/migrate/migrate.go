@@ -64,9 +64,6 @@ type Location struct {
 // Run migrates claims. It first completes an unfinished migration of one of them whose copies are verified, and rolls any other back. If ctx ends
 // before the copies are verified, Run rolls back; afterwards it goes on.
 func (m Migrator) Run(ctx context.Context, request Request) error {
-	if len(request.Claims) == 0 {
-		request.Claims = []adminapi.ClaimTarget{request.ClaimTarget}
-	}
 	namespace, err := validate(request)
 	switch {
 	case err != nil:
@@ -99,6 +96,8 @@ func validate(request Request) (namespace string, err error) {
 		}
 	}
 	switch {
+	case len(request.Claims) == 0:
+		return "", errors.New("no claim was named: use NAMESPACE/CLAIM")
 	case request.InUse && !request.DryRun:
 		return "", errors.New("a claim that pods use cannot be migrated")
 	case request.Restart != nil && request.Restart.Timeout <= 0:

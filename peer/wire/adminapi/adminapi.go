@@ -41,7 +41,7 @@ type Status struct {
 	Peers  []PeerStatus  `json:"peers"`
 	Shards []ShardStatus `json:"shards"`
 	// FailuresTolerated is how many more peers can fail at once, whichever they are, while every shard keeps its quorum. It is nil from a
-	// guest, and from a peer of version 0.6 or earlier.
+	// guest.
 	FailuresTolerated *int `json:"failuresTolerated,omitempty"`
 	// Guests are listed apart from Peers, because clients expect those to have votes and an API. A guest lists only itself.
 	Guests []PeerStatus `json:"guests,omitempty"`
@@ -77,7 +77,7 @@ type BackupStatus struct {
 	State backupplan.State  `json:"state"`
 	Next  time.Time         `json:"next"`            // the next attempt
 	Files []backupplan.File `json:"files,omitempty"` // the retained backups, the oldest first; only in a listing
-	// Runs accounts for the volumes and images. It is nil from a peer of version 0.3.
+	// Runs accounts for the volumes and images.
 	Runs *backupplan.Runs `json:"runs,omitempty"`
 	// Waiting are the bound claims that Runs does not list yet.
 	Waiting []backupplan.Item `json:"waiting,omitempty"`

@@ -18,12 +18,13 @@ import (
 
 	"shoal/internal/renamed"
 	"shoal/peer/wire/finding"
+	"shoal/peer/wire/levelcheck"
 )
 
 // ErrNotRunning means that no peer serves the socket.
 var ErrNotRunning = errors.New("no peer runs on this data directory")
 
-// ErrUnknownCall means that the peer's version does not have the call.
+// ErrUnknownCall means that the peer does not have the call. A peer of the last release lacks the calls that this release has added.
 var ErrUnknownCall = errors.New("the peer on this host is an older version that does not support this command")
 
 // ErrConnectionLost means that a call has begun, and its result is unknown.
@@ -37,7 +38,7 @@ type Client struct {
 	remote string
 }
 
-// NewClient returns a client for the socket at path. It connects at the first call.
+// NewClient returns a client for the socket at path. It connects at the first call, and works with a peer of any release.
 func NewClient(path string) *Client {
 	c := &Client{socket: path}
 	c.http.Transport = &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -58,7 +59,7 @@ func (c *Client) Status(ctx context.Context) (*Status, error) {
 	return &status, c.get(ctx, statusPath, &status)
 }
 
-// Diagnose is Status with the problems of workloads and other objects. With an older peer it falls back to Status.
+// Diagnose is Status with the problems of workloads and other objects. A guest does not serve the call, and so returns its Status.
 func (c *Client) Diagnose(ctx context.Context) (*Status, error) {
 	var status Status
 	err := c.get(ctx, diagnosisPath, &status)
@@ -133,7 +134,7 @@ func (c *Client) RevokePeer(ctx context.Context, peer string, progress func(stri
 	return c.change(ctx, revokePath, change{Name: peer}, progress)
 }
 
-// CheckRevoke returns the error with which RevokePeer would fail, and changes nothing. Older peers return ErrUnknownCall.
+// CheckRevoke returns the error with which RevokePeer would fail, and changes nothing.
 func (c *Client) CheckRevoke(ctx context.Context, peer string) (revocation Revocation, err error) {
 	err = c.get(ctx, revokePath+"?"+url.Values{"peer": {peer}}.Encode(), &revocation)
 	return revocation, err
@@ -252,6 +253,9 @@ func (c *Client) send(request *http.Request) (*http.Response, error) {
 	var refused event
 	if err := json.NewDecoder(response.Body).Decode(&refused); err != nil || refused.Error == "" {
 		return nil, fmt.Errorf("the peer responded with HTTP status %s", response.Status)
+	}
+	if response.StatusCode == levelcheck.Status {
+		return nil, LevelError(refused.Error)
 	}
 	return nil, errors.New(refused.Error)
 }

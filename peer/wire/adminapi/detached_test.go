@@ -32,9 +32,9 @@ func TestRemoteMigrationOutlivesItsConnection(t *testing.T) {
 		id                    string
 		interrupts, continues bool
 	}{
-		"the connection is lost":       {id: "one", continues: true},
-		"the user interrupts":          {id: "one", interrupts: true},
-		"a client of 0.5 goes offline": {},
+		"the connection is lost": {id: "one", continues: true},
+		"the user interrupts":    {id: "one", interrupts: true},
+		"the call has no ID":     {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			migration := endlessMigration{begun: make(chan context.Context, 1), end: make(chan struct{})}

@@ -69,7 +69,7 @@ func handleMaintenance(mux *http.ServeMux, calls MaintenanceCalls) {
 	})
 }
 
-// CheckDeparture implements MaintenanceCalls. Errors: ErrUnknownCall from a peer before 0.5.
+// CheckDeparture implements MaintenanceCalls.
 func (c *Client) CheckDeparture(ctx context.Context, node string, kind departure.Kind) (verdict departure.Verdict, err error) {
 	err = c.get(ctx, departurePath+"?"+url.Values{"node": {node}, "kind": {string(kind)}}.Encode(), &verdict)
 	return verdict, err

@@ -40,8 +40,7 @@ func handlePrograms(mux *http.ServeMux, calls Calls) {
 	mux.HandleFunc("POST "+restartPath, func(w http.ResponseWriter, r *http.Request) { respond(w, struct{}{}, programs.Restart(r.Context())) })
 }
 
-// Program describes the binary that a peer runs; an empty peerID means this host's peer. It returns ErrUnknownCall if this host's
-// peer is too old.
+// Program describes the binary that a peer runs; an empty peerID means this host's peer.
 func (c *Client) Program(ctx context.Context, peerID string) (*Running, error) {
 	var running Running
 	return &running, c.get(ctx, programPath+"?"+url.Values{"peer": {peerID}}.Encode(), &running)

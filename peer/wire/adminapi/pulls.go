@@ -2,7 +2,6 @@ package adminapi
 
 import (
 	"context"
-	"errors"
 	"net/http"
 
 	corev1 "k8s.io/api/core/v1"
@@ -13,7 +12,7 @@ const pullPath = "/v1/pull"
 // PullCalls prepare a node for a pod that is about to move there.
 type PullCalls interface {
 	// PullImages pulls a pod's images on a node, with the pod's pull policies and credentials. It does nothing for a guest, which
-	// reads the credentials only of its own pods, or for a node of version 0.5.
+	// reads the credentials only of its own pods.
 	PullImages(ctx context.Context, request ImagePull) error
 }
 
@@ -35,8 +34,5 @@ func handlePulls(mux *http.ServeMux, pulls PullCalls) {
 
 // PullImages implements PullCalls.
 func (c *Client) PullImages(ctx context.Context, request ImagePull) error {
-	if err := c.change(ctx, pullPath, request, func(string) {}); !errors.Is(err, ErrUnknownCall) {
-		return err
-	}
-	return nil
+	return c.change(ctx, pullPath, request, func(string) {})
 }

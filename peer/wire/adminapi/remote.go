@@ -10,7 +10,7 @@ import (
 // RemotePath is the path of the Kubernetes API below which some of the admin calls are served.
 const RemotePath = "/shoal-admin"
 
-// probePath exists since version 0.6, which serves the repair of volumes and the placements too.
+// probePath does nothing. It tells a client whether the API takes its calls.
 const probePath = "/v1/probe"
 
 // Remote serves the calls about the whole cluster. It leaves out those that issue or replace keys, and those that act on the peer's own host,
@@ -50,7 +50,7 @@ const maxRemoteRequest = 3 << 20
 var ErrNotAdministrator = errors.New("this command needs an administrator's kubeconfig (the role cluster-admin, or the group system:masters)")
 
 // ErrNotRemote means that the server does not serve a call below RemotePath.
-var ErrNotRemote = errors.New("the server is no peer, or too old for this command: check the kubeconfig's context, or run the command on a node")
+var ErrNotRemote = errors.New("the server is no peer, or does not serve this command: check the kubeconfig's context, or run the command on a node")
 
 // NewRemoteClient is a client of the Kubernetes API at server. Only the calls of Remote work.
 func NewRemoteClient(authenticated *http.Client, server string) *Client {

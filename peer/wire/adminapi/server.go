@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"shoal/internal/renamed"
+	"shoal/peer/wire/levelcheck"
 )
 
 // ErrRunning means that another peer process serves this data directory.
@@ -22,7 +23,7 @@ var ErrRunning = errors.New("a peer is running on this data directory already")
 // Run serves calls on the listener until ctx ends. Calls in progress then have one second to finish.
 func Run(ctx context.Context, listener net.Listener, calls Calls, logger *slog.Logger) error {
 	server := &http.Server{
-		Handler: handler(calls), ReadHeaderTimeout: 10 * time.Second,
+		Handler: levelcheck.Before(handler(calls)), ReadHeaderTimeout: 10 * time.Second,
 		BaseContext: func(net.Listener) context.Context { return ctx },
 		ErrorLog:    slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
 	}

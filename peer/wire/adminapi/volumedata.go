@@ -2,18 +2,16 @@ package adminapi
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 	"time"
 )
 
 // VolumeDataCalls list local and replicated volumes, and move their files. The Kubernetes API offers them too. A claim is NAMESPACE/CLAIM.
 type VolumeDataCalls interface {
-	// List returns the replicated volumes, and ListLocal the local ones. Clients of version 0.3 take every entry of List for a replicated volume.
+	// List returns the replicated volumes, and ListLocal the local ones.
 	List(ctx context.Context) ([]Volume, error)
 	ListLocal(ctx context.Context) ([]Volume, error)
 	// Export writes the files of a claim as a tar archive. What was written is complete only if the error is nil.
@@ -22,14 +20,12 @@ type VolumeDataCalls interface {
 	Import(ctx context.Context, request VolumeImport, tarball io.Reader, progress func(string)) error
 	// Reset gives a local volume whose directory is lost an empty one. It changes the volume only if sure.
 	Reset(ctx context.Context, claim string, sure bool, progress func(string)) error
-	// Migrate moves the files of claims to another storage class or node. Version 0.4 serves it only on the admin socket.
+	// Migrate moves the files of claims to another storage class or node.
 	Migrate(ctx context.Context, request VolumeMigration, progress func(string)) error
 }
 
 // VolumeMigration moves claims together: either all get their new volumes, or none does.
 type VolumeMigration struct {
-	// ClaimTarget is the only claim, unless there are Claims. Version 0.5 refuses a request without it.
-	ClaimTarget
 	Claims []ClaimTarget `json:"claims,omitempty"`
 	// Restart stops the pods that use the claims, and waits for their successors. Without it, no pod may use the claims.
 	Restart *PodRestart `json:"restart,omitempty"`
@@ -41,8 +37,7 @@ type VolumeMigration struct {
 	DryRun bool `json:"dryRun,omitempty"`
 	// InUse limits a dry run to the volumes, and lets it pass although pods use the claims.
 	InUse bool `json:"inUse,omitempty"`
-	// CallID is a random string that lets the migration continue if the connection is lost. Cancelling the call still interrupts
-	// it. Version 0.5 ignores it.
+	// CallID is a random string that lets the migration continue if the connection is lost. Cancelling the call still interrupts it.
 	CallID string `json:"callID,omitempty"`
 }
 
@@ -160,9 +155,6 @@ func (c volumeDataClient) Migrate(ctx context.Context, request VolumeMigration, 
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), interruptTimeout)
 		defer cancel()
 		_ = c.change(ctx, interruptPath, change{Name: request.CallID}, progress) // otherwise the migration goes on, which loses nothing
-	}
-	if len(request.Claims) > 0 && err != nil && strings.HasPrefix(err.Error(), `"" is not a claim`) && request.Claims[0].Claim != "" {
-		return errors.New("the peer is too old to move claims together with their pods: run `peer upgrade` first")
 	}
 	return err
 }

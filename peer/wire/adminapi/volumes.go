@@ -118,7 +118,6 @@ func handleVolumeRestores(mux *http.ServeMux, volumes VolumeCalls) {
 		name, err := volumes.Resolve(r.Context(), r.URL.Query().Get("volume"))
 		respond(w, name, err)
 	})
-	// A dry run has a path of its own: an older peer would ignore a parameter.
 	for path, dryRun := range map[string]bool{"/restore": false, "/restore/check": true} {
 		mux.HandleFunc("POST "+volumesPath+path, func(w http.ResponseWriter, r *http.Request) {
 			query := r.URL.Query()

@@ -19,7 +19,7 @@ const (
 // Cluster is what the manifests of a Compose project depend on outside its namespace, for users who may deploy there but read nothing else.
 // Objects have only the fields that a conversion reads. Those of other namespaces have neither a name nor a namespace.
 type Cluster struct {
-	// Known is false in the response of a peer before version 0.6.
+	// For 0.7: its client ignores a response unless Known is true.
 	Known          bool          `json:"known"`
 	Nodes          []corev1.Node `json:"nodes"`
 	RuntimeClasses []string      `json:"runtimeClasses"`
@@ -32,8 +32,7 @@ type Cluster struct {
 	AddressPool bool    `json:"addressPool"`
 	// NoGuests says why the namespace's pods may not run on guests; "" if they may.
 	NoGuests string `json:"noGuests"`
-	// Sites is nil in the response of a peer before version 0.7.
-	Sites *Sites `json:"sites,omitempty"`
+	Sites    *Sites `json:"sites,omitempty"`
 }
 
 // Sites describes how the cluster serves URLs.

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// CommitParameter is the query parameter that carries the GitCommit of a Request, as JSON. Peers before version 0.6 ignore it.
+// CommitParameter is the query parameter that carries the GitCommit of a Request, as JSON.
 const CommitParameter = "commit"
 
 // GitCommit is the commit of a revision's images, or else the one from which it was deployed. The cluster only stores it.
@@ -15,7 +15,7 @@ type GitCommit struct {
 	Time time.Time `json:"time"`
 	// Dirty is set if tracked files of the project differed from the commit.
 	Dirty bool `json:"dirty,omitempty"`
-	// Checkout is set if the revision was deployed from another commit than that of its images. Peers of 0.6 drop it.
+	// Checkout is set if the revision was deployed from another commit than that of its images.
 	Checkout *GitCommit `json:"checkout,omitempty"`
 }
 

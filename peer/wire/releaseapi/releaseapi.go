@@ -138,7 +138,7 @@ type Request struct {
 	DeclaredClaims  []string `json:"declaredClaims,omitempty"`
 	KeepClaims      []string `json:"keepClaims,omitempty"`
 
-	// Variables changes the stored variables, instead of sending manifests. Peers before version 0.7 refuse it.
+	// Variables changes the stored variables, instead of sending manifests.
 	Variables *VariablesRequest `json:"variables,omitempty"`
 
 	// NoRollback leaves a failed revision in place. NoRollbackFor leaves only these workloads in place.
@@ -160,11 +160,11 @@ const (
 	InterruptParameter = "interruptJobs"
 )
 
-// LevelParameter has the protocol level of the client that sends a POST, since 0.7.
+// LevelParameter has the protocol level of the client that sends a POST. Manifests and removals are refused without it.
 const LevelParameter = "level"
 
-// OriginParameter is the query parameter that carries the Origin of a Request, as JSON. It is not a field, because a peer of version 0.3 refuses
-// unknown fields. Without it, a revision has the origin of the previous one.
+// OriginParameter is the query parameter that carries the Origin of a Request, as JSON. Without it, a revision has the origin of the previous
+// one.
 const OriginParameter = "origin"
 
 // Origin says where the files of a revision came from. The cluster only stores it; clients compare it.
@@ -331,7 +331,7 @@ type Release struct {
 	// removal it names the pods and claims that are not gone yet.
 	Waiting []string `json:"waiting,omitempty"`
 	// Serving names the changed workloads that have a ready new pod, such as "deployment/web", while the state is Progressing. The revision
-	// may still fail. Peers before version 0.7 leave it empty.
+	// may still fail.
 	Serving []string `json:"serving,omitempty"`
 	// Warnings name objects that could not be pruned or rolled back.
 	Warnings []string `json:"warnings,omitempty"`

@@ -7,7 +7,6 @@ const StorageParameter = "storage"
 const ComposeDefaultLabel = "shoal.io/compose-default"
 
 // Storage is what a client needs to choose the classes of claims. Users of one namespace may read neither nodes nor classes.
-// Peers of version 0.4 leave all fields empty.
 type Storage struct {
 	// Default is the class for new claims of Compose projects, if an administrator has chosen one.
 	Default string `json:"defaultClass,omitempty"`

@@ -30,9 +30,10 @@ type Report struct {
 	Problems []string `json:"problems,omitempty"`
 	// InUse are those of the Ports, and of the TCP ports 80 and 443, that another process has bound.
 	InUse []Port `json:"inUse,omitempty"`
-	// Firewall says how the host's firewall drops pod traffic. Remedy is the shell command that fixes it, if there is one.
+	// Firewall says how the host's firewall drops pod traffic.
 	Firewall string `json:"firewall,omitempty"`
-	Remedy   string `json:"remedy,omitempty"`
+	// For 0.7: its client offers to fix the firewall only if Remedy is set.
+	Remedy string `json:"remedy,omitempty"`
 	// PodCIDR and ServiceCIDR are those of the host's flags, or the defaults. Uses are what they must not collide with.
 	PodCIDR     netip.Prefix   `json:"podCIDR,omitzero"`
 	ServiceCIDR netip.Prefix   `json:"serviceCIDR,omitzero"`

@@ -169,7 +169,7 @@ func (h History) Origin() *releaseapi.Origin {
 		switch {
 		case r.State == releaseapi.Removed && len(r.Inventory) == 0:
 			return nil
-		case r.Origin != nil && !r.Reverted: // a peer of version 0.3 records none
+		case r.Origin != nil && !r.Reverted: // a revision may have none
 			return r.Origin
 		}
 	}
