@@ -22,9 +22,6 @@ const (
 	Requests = "requests"
 )
 
-// UnknownKind is part of the refusal of a target's kind, in all versions.
-const UnknownKind = "has no logs: use one of"
-
 // IsRoute reports whether the target selects access logs.
 func (t Target) IsRoute() bool { return t.Kind == AnyRoute || slices.Contains(RouteKinds, t.Kind) }
 

@@ -165,7 +165,7 @@ func (q *Query) Validate() error {
 	}
 	for _, target := range q.Targets {
 		if target.Kind != "" && !slices.Contains(Kinds, target.Kind) && !target.IsRoute() {
-			return fmt.Errorf("the kind %.100q %s %s", target.Kind, UnknownKind, strings.Join(slices.Concat(Kinds, RouteKinds), ", "))
+			return fmt.Errorf("the kind %.100q has no logs: use one of %s", target.Kind, strings.Join(slices.Concat(Kinds, RouteKinds), ", "))
 		}
 		if len(validation.IsDNS1123Subdomain(target.Name)) > 0 && target != (Target{Kind: AnyRoute}) {
 			return fmt.Errorf("%.100q is not a valid name of a pod, workload or service", target.Name)

@@ -94,7 +94,6 @@ const (
 	Complete    State = "complete"
 	Cut         State = "cut"
 	Unreachable State = "unreachable"
-	TooOld      State = "too-old"
 )
 
 // Trailer ends a node's part of a response. After Following it reports that a node was lost, or with Complete that it is back.
