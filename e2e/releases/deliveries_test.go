@@ -125,7 +125,7 @@ func TestPrintedManifestsAreANewDelivery(t *testing.T) {
 	write("printed.yaml", printed.String())
 	project.File = []string{filepath.Join(dir, "printed.yaml")}
 	project.ProjectName = "app"
-	a.run(deploying(project), true, "Revision 2 of release")
+	a.run(deploying(project), true, "web: ./app.conf changed")
 	if second := order(); first == 0 || second <= first {
 		t.Errorf("the order was %d, and is %d", first, second)
 	}
