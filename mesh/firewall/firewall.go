@@ -174,7 +174,7 @@ func (t *table) denies(c *chain) (denies bool, passed []string) {
 	return result == drops || result == returns && c.dropPolicy, passed
 }
 
-// admits reports whether the administrator has a rule for all pods, such as those that version 0.3 advised.
+// admits reports whether the administrator has a rule for all pods.
 func (t *table) admits(pods netip.Prefix) bool {
 	for _, c := range t.chains {
 		for _, r := range c.rules {

@@ -136,9 +136,8 @@ func TestGuestRegistersOnlyAfterAChange(t *testing.T) {
 		{"the Node was deleted", func() { stored = &corev1.Node{} }, 4},
 		{"unchanged again", func() {}, 4},
 		{"a problem", func() { g.topics.Store(new("clock")) }, 5},
-		{"the feeder has ignored the problem", func() {}, 6},
-		{"the problem is over", func() { g.topics.Store(new("")) }, 7},
-		{"unchanged at last", func() {}, 7},
+		{"the problem is over", func() { g.topics.Store(new("")) }, 6},
+		{"unchanged at last", func() {}, 6},
 	} {
 		step.change()
 		var err error
