@@ -170,9 +170,6 @@ func (s *Server) replace(binary string) {
 	if format, _ := strconv.Atoi(strings.TrimSpace(string(out))); err == nil && format < Format {
 		err = fmt.Errorf("it supports hand-over format %d, and this binary needs %d", format, Format)
 	}
-	if err == nil && exec.CommandContext(ctx, binary, CommandStateCache).Run() != nil {
-		err = os.RemoveAll(s.CacheDir()) // the other version would leave the caches stale
-	}
 	if err == nil {
 		s.Log.Info("handing over to another binary", "binary", binary)
 		undo := s.prepareRestart()
@@ -251,10 +248,14 @@ func (s *Server) greet(conn *control.Conn) {
 	for name, e := range s.replicas {
 		first = append(first, control.Report{Volume: name, Status: new(e.status)})
 	}
-	first = append(first, control.Report{Hello: &control.Hello{Program: s.Program, PID: os.Getpid(), CountsIO: true}})
+	first = append(first, control.Report{Hello: s.hello()})
 	s.peer = conn
 	s.reports = append(first, slices.DeleteFunc(s.reports, func(r control.Report) bool { return r.Ask == nil && r.Dial == 0 })...)
 	s.reportsChanged.Broadcast()
+}
+
+func (c Config) hello() *control.Hello {
+	return &control.Hello{Program: c.Program, PID: os.Getpid(), CountsIO: true}
 }
 
 // report queues a report for the peer. It never blocks.

@@ -22,7 +22,9 @@ import (
 // Format is the version of the hand-over between two binaries: the command line, [held], and the shared memory of package fuse.
 const Format = 1
 
-// CommandStateCache is the subcommand that succeeds in a binary which keeps the state caches of disk.OpenCached up to date.
+// CommandStateCache is a subcommand that does nothing.
+//
+// For 0.7: its server deletes the state caches of disk.OpenCached before it hands over to a binary in which the subcommand fails.
 const CommandStateCache = "state-cache"
 
 // exitGrace is how long a supervisor stays after SIGTERM. If the server got the signal too, it exits meanwhile. If not, it takes over.

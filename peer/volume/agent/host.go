@@ -97,8 +97,7 @@ type Host struct {
 	// offered and shuttingDown are for the node's offer.
 	offered      []replvol.Stray
 	shuttingDown bool
-	// countsIO is from the volume server's hello. ioQueries holds the pending queries by serial number.
-	countsIO    bool
+	// ioQueries holds the pending queries by serial number.
 	ioQueries   map[uint64]*ioQuery
 	lastIOQuery uint64
 

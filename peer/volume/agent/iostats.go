@@ -16,12 +16,12 @@ type ioQuery struct {
 	done  chan struct{}
 }
 
-// IOStats returns the counters of the volumes that are attached on this node, by name. A volume server of 0.4 has none. It returns
+// IOStats returns the counters of the volumes that are attached on this node, by name. It returns
 // an error if the server does not respond in time.
 func (h *Host) IOStats(ctx context.Context) (map[string]*control.IOStats, error) {
 	query := &ioQuery{stats: map[string]*control.IOStats{}, done: make(chan struct{})}
 	h.mu.Lock()
-	if h.server == nil || !h.countsIO {
+	if h.server == nil {
 		h.mu.Unlock()
 		return nil, nil
 	}

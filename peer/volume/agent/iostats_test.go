@@ -12,7 +12,7 @@ import (
 )
 
 // connected returns a host, and the volume server's end of its connection.
-func connected(t *testing.T, countsIO bool) (*Host, *control.Conn) {
+func connected(t *testing.T) (*Host, *control.Conn) {
 	a, b, err := control.Pair(unix.SOCK_SEQPACKET)
 	if err != nil {
 		t.Fatal(err)
@@ -22,7 +22,7 @@ func connected(t *testing.T, countsIO bool) (*Host, *control.Conn) {
 	if err := errors.Join(err, failed); err != nil {
 		t.Fatal(err)
 	}
-	h := &Host{server: ours, countsIO: countsIO, ioQueries: map[uint64]*ioQuery{}}
+	h := &Host{server: ours, ioQueries: map[uint64]*ioQuery{}}
 	var listening sync.WaitGroup
 	listening.Go(func() { h.listen(t.Context(), ours) })
 	t.Cleanup(func() {
@@ -33,7 +33,7 @@ func connected(t *testing.T, countsIO bool) (*Host, *control.Conn) {
 }
 
 func TestIOStatsFollowTheAttachedVolumes(t *testing.T) {
-	h, server := connected(t, true)
+	h, server := connected(t)
 	go func() {
 		for attached := []string{"a", "b"}; ; attached = attached[:1] {
 			var order control.Order
@@ -56,10 +56,8 @@ func TestIOStatsFollowTheAttachedVolumes(t *testing.T) {
 func TestIOStatsOfAServerThatDoesNotAnswer(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	for _, countsIO := range []bool{false, true} { // version 0.4, and a server that hangs
-		h, _ := connected(t, countsIO)
-		if stats, err := h.IOStats(ctx); len(stats) > 0 || (err != nil) != countsIO || len(h.ioQueries) > 0 {
-			t.Errorf("countsIO %v: %v, %v", countsIO, stats, err)
-		}
+	h, _ := connected(t)
+	if stats, err := h.IOStats(ctx); len(stats) > 0 || err == nil || len(h.ioQueries) > 0 {
+		t.Errorf("%v, %v", stats, err)
 	}
 }

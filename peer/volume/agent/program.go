@@ -91,7 +91,7 @@ func (h *Host) superviseServer(ctx context.Context) {
 		conn, all, hello, err := h.connect(ctx)
 		switch {
 		case err == nil:
-			h.adopt(conn, all, hello.CountsIO)
+			h.adopt(conn, all)
 			if own, err := path(); err == nil && own != hello.Program && !replaced {
 				replaced = true
 				h.Log.Info("upgrading peer-volumes", "old", filepath.Base(hello.Program), "new", filepath.Base(own))
@@ -99,7 +99,7 @@ func (h *Host) superviseServer(ctx context.Context) {
 			}
 			h.listen(ctx, conn)
 		case errors.Is(err, control.ErrNoProgram):
-			h.adopt(nil, nil, false)
+			h.adopt(nil, nil)
 			select {
 			case <-ctx.Done():
 				return
@@ -126,11 +126,10 @@ func (h *Host) start(path func() (string, error)) error {
 }
 
 // adopt takes over the state of a newly connected volume server. A nil conn means that no server is running.
-func (h *Host) adopt(conn *control.Conn, all map[string]control.Status, countsIO bool) {
+func (h *Host) adopt(conn *control.Conn, all map[string]control.Status) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.server, h.noServer = conn, conn == nil
-	h.countsIO = countsIO
 	h.endPing()
 	select {
 	case <-h.serverNeeded:

@@ -19,11 +19,11 @@ func (h *Host) killIfHung(ctx context.Context) {
 	}})
 }
 
-// serverHangs implements hang.Target. The ping is a query for the I/O counters, which 0.5 answers too. If the connection is lost, the hello on
+// serverHangs implements hang.Target. The ping is a query for the I/O counters. If the connection is lost, the hello on
 // the next one is the response.
 func (h *Host) serverHangs(ctx context.Context) bool {
 	h.mu.Lock()
-	if h.noServer || h.server != nil && !h.countsIO {
+	if h.noServer {
 		h.mu.Unlock()
 		return false
 	}

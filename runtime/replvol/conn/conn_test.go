@@ -15,7 +15,7 @@ import (
 )
 
 var samples = []protocol.Message{
-	{Kind: protocol.MsgPromise, From: 1, To: 2, Epoch: 3, Session: 4, Seq: 5, Extended: true,
+	{Kind: protocol.MsgPromise, From: 1, To: 2, Epoch: 3, Session: 4, Seq: 5,
 		Version: protocol.Version{Epoch: 6, Written: 7}, Extents: []protocol.Extent{8, 9}},
 	{Kind: protocol.MsgWrite, Extent: 3, Offset: block, Data: bytes.Repeat([]byte{7}, block)},
 	{Kind: protocol.MsgFlush, Firm: true, Asked: 11},
@@ -124,7 +124,7 @@ func TestASessionLetsGoOfWhatWaits(t *testing.T) {
 func TestUrgentPingOvertakesQueuedData(t *testing.T) {
 	l := New()
 	l.Send(&samples[1])
-	l.Send(&protocol.Message{Kind: protocol.MsgPing, Seq: 7})
+	l.Send(&protocol.Message{Kind: protocol.MsgFlush, Seq: 7})
 	l.Send(&protocol.Message{Kind: protocol.MsgPing})
 	if q := l.queue; len(q) != 3 || !q[0].IsUrgent() || q[1].Kind != protocol.MsgWrite || q[2].Seq != 7 {
 		t.Errorf("the queue is %+v", q)
@@ -167,4 +167,13 @@ func FuzzFrame(f *testing.F) {
 		}
 		v.Ready(0)
 	})
+}
+
+// For 0.7: without the flag 8 in both messages, it resyncs without digests and checkpoints, and queues the lease behind writes.
+func TestSessionsAreMarkedAsExtended(t *testing.T) {
+	for kind, want := range map[protocol.Kind]byte{protocol.MsgPrepare: 8, protocol.MsgPromise: 8, protocol.MsgFlush: 0} {
+		if flags := encode(&protocol.Message{Kind: kind})[5]; flags != want {
+			t.Errorf("a message of kind %d has the flags %d, want %d", kind, flags, want)
+		}
+	}
 }

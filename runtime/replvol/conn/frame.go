@@ -31,6 +31,7 @@ const (
 	flagDirty = 1 << iota
 	flagFirm
 	flagHole // the data are zeros, and are not sent
+	// For 0.7: it uses digests, checkpoints, urgent pings and trailers only if MsgPrepare and MsgPromise have this flag.
 	flagExtended
 )
 
@@ -58,7 +59,7 @@ func appendFrame(b []byte, m *protocol.Message) (frame, data []byte) {
 	if m.Firm {
 		flags |= flagFirm
 	}
-	if m.Extended {
+	if m.Kind == protocol.MsgPrepare || m.Kind == protocol.MsgPromise {
 		flags |= flagExtended
 	}
 	start := len(b)
@@ -92,7 +93,7 @@ func readFrame(r io.Reader, head *[headerSize]byte, extents func() int) (protoco
 	}
 	flags, listed, length := head[5], int64(le.Uint32(head[72:])), int64(le.Uint32(head[76:]))
 	m := protocol.Message{
-		Kind: protocol.Kind(head[4]), Dirty: flags&flagDirty != 0, Firm: flags&flagFirm != 0, Extended: flags&flagExtended != 0,
+		Kind: protocol.Kind(head[4]), Dirty: flags&flagDirty != 0, Firm: flags&flagFirm != 0,
 		From: protocol.CopyID(le.Uint32(head[8:])), To: protocol.CopyID(le.Uint32(head[12:])),
 		Extent: protocol.Extent(le.Uint32(head[16:])), Offset: le.Uint32(head[20:]),
 		Epoch: protocol.Epoch(le.Uint64(head[24:])), Session: le.Uint64(head[32:]), Seq: le.Uint64(head[40:]),

@@ -35,7 +35,7 @@ type Order struct {
 	Become string `json:"become,omitempty"`
 	// End makes the volume server exit, unless it has an attachment.
 	End bool `json:"end,omitempty"`
-	// QueryIO requests a [Report.IO] for each attached volume, followed by [Report.IOReported] with this number. See [Hello.CountsIO].
+	// QueryIO requests a [Report.IO] for each attached volume, followed by [Report.IOReported] with this number.
 	QueryIO uint64 `json:"queryIO,omitempty"`
 }
 
@@ -129,7 +129,7 @@ type Report struct {
 type Hello struct {
 	Program string `json:"program"`
 	PID     int    `json:"pid"`
-	// CountsIO is set if the server supports [Order.QueryIO]. Version 0.4 does not.
+	// For 0.7: after a rollback, its peer sends [Order.QueryIO] only to a server that sets CountsIO.
 	CountsIO bool `json:"countsIO,omitempty"`
 }
 

@@ -21,7 +21,7 @@ const spareAt = 256 << 10
 // stateCache is a file on tmpfs with the exact dirty list, of which the durable state has only a superset. It shortens the recovery
 // if only the volume server restarts.
 //
-// The file is a slot like those of the durable state, so every version reads it. It is written for each newly dirty extent, so its text is kept
+// The file is a slot like those of the durable state. It is written for each newly dirty extent, so its text is kept
 // and extended instead of being re-encoded.
 type stateCache struct {
 	file     *os.File

@@ -11,8 +11,8 @@ import (
 	"shoal/runtime/replvol/protocol"
 )
 
-// Version 0.4 reads the cache with decodeSlot too, after a rollback.
-func TestCacheIsAnOrdinarySlot(t *testing.T) {
+// The cache extends its text instead of encoding it again, which must give the same state.
+func TestCacheEncodesIncrementally(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := &stateCache{identity: []byte(`"cluster":"c","volume":"v","copy":1}`)}
 		s := Saved{Label: label, Size: MaxSize}
@@ -76,7 +76,7 @@ func TestLongCacheSurvivesAnInterruptedWrite(t *testing.T) {
 	if got, err := decodeCache(torn); err != nil || !slices.Equal(got.Dirty, s.Dirty) {
 		t.Errorf("%d of %d extents are dirty: %v", len(got.Dirty), len(s.Dirty), err)
 	}
-	if _, err := decodeCache(slices.Concat(after[:Block], before[Block:])); err == nil { // version 0.4 leaves the spare copy as it is
+	if _, err := decodeCache(slices.Concat(after[:Block], before[Block:])); err == nil {
 		t.Error("an outdated spare copy is used")
 	}
 }

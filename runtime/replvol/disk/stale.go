@@ -12,8 +12,8 @@ const fewStale = protocol.DefaultMinDirty
 // staleSums are the extents that were being written at a crash, and whose checksums have not been recomputed. That takes reading up to the whole
 // write-intent set, so it is done at an extent's first use, and in the background.
 //
-// Such an extent may be marked clean meanwhile. The durable state therefore lists its region as loose, of which every version recomputes the
-// checksums after a further crash.
+// Such an extent may be marked clean meanwhile. The durable state therefore lists its region as loose, so that its checksums
+// are recomputed after a further crash.
 type staleSums struct {
 	// Under Disk.mu.
 	extents protocol.ExtentSet

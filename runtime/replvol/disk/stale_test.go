@@ -115,7 +115,7 @@ func TestCrashesDuringRecovery(t *testing.T) {
 	}
 }
 
-// Only a lazy save has marked the extents clean. Version 0.5 also recomputes the loose regions.
+// Only a lazy save has marked the extents clean.
 func TestStaleExtentsStayListedWhenTheyAreClean(t *testing.T) {
 	root, cache := crashed(t)
 	d, stored := reopen(t, root, cache)

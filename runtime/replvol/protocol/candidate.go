@@ -124,12 +124,7 @@ func (v *Volume) pull() {
 		return
 	}
 	for ; len(f.todo) > 0 && f.reading+f.owed < v.config.Window && v.issued-v.done < uint64(v.config.Window); f.todo = f.todo[1:] {
-		if f.extended {
-			v.readFor(f, f.todo[0], true)
-			continue
-		}
-		v.expect(f)
-		v.send(f, MsgFetch).Extent = f.todo[0]
+		v.readFor(f, f.todo[0], true)
 	}
 	if len(f.todo) == 0 && f.reading+f.owed == 0 {
 		v.source = nil

@@ -25,7 +25,7 @@ type disk struct {
 	cached   [extents]Version
 	isCached [extents]bool
 
-	// The state cache, which survives a crash of the server. A server of version 0.5 leaves the recent writes unchanged.
+	// The state cache, which survives a crash of the server. A server that takes no notes leaves the recent writes unchanged.
 	exact  bool
 	recent []RecentWrite
 

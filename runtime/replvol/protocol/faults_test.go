@@ -47,8 +47,7 @@ func (w *world) chooseFaultProfile() {
 	}
 	w.faults |= 1 << w.below(len(faults))
 	for i := range w.hosts {
-		w.hosts[i].legacy = w.oneIn(8)
-		w.hosts[i].noNotes = w.hosts[i].legacy || w.oneIn(8)
+		w.hosts[i].noNotes = w.oneIn(4)
 		w.hosts[i].rate = pick[time.Duration](d, 90, 110)
 		if w.breaksLeases {
 			w.hosts[i].rate = pick[time.Duration](d, 30, 100, 400)
@@ -94,7 +93,7 @@ var faults = [...]struct {
 	{"gives the volume up", (*world).release},
 	{"is to be replaced", (*world).replace},
 	{"is given up for its disk", (*world).giveUp},
-	{"is upgraded or rolled back", (*world).changeVersion},
+	{"loses or regains its notes", (*world).toggleNotes},
 }
 
 func (w *world) injectFault() {
@@ -209,16 +208,10 @@ func (w *world) closeAndRetry(h *host) {
 	}
 }
 
-// changeVersion replaces the server. Version 0.2 reads only the durable state, and drops the checkpoint from it. Version 0.5 notes no writes.
-func (w *world) changeVersion(h *host) {
+// toggleNotes replaces a server that notes its writes by one that cannot, or the reverse.
+func (w *world) toggleNotes(h *host) {
 	w.kill(h, w.upTo(5*ms))
-	if !h.legacy && w.oneIn(2) {
-		h.noNotes = !h.noNotes
-		return
-	}
-	h.disk.crashServer(false)
-	h.legacy, h.disk.state.Resume, h.disk.durableState.Resume = !h.legacy, Checkpoint{}, Checkpoint{}
-	h.noNotes = h.legacy
+	h.noNotes = !h.noNotes
 }
 
 // operate stands in for Kubernetes: if no attachment runs, it schedules a pod on a host with a replica, usually an in-sync one.

@@ -22,7 +22,6 @@ type follower struct {
 	proposed bool // as in sync, in a swap that may still take effect
 
 	session        uint64
-	extended       bool
 	sent, received uint64
 	inviteAt       time.Duration // when the next session begins
 	heard          time.Duration // time of the last response, or of the session's start
@@ -72,7 +71,7 @@ func (v *Volume) invite(f *follower) {
 	f.heard, f.owed, f.arrived, f.pingAt, f.transfer = v.now, 0, 0, 0, transfer{readAt: f.readAt}
 	v.expect(f)
 	m := v.post(MsgPrepare, f.id, v.epoch, f.session, 0)
-	m.Version, m.Extended = v.state.Has, true
+	m.Version = v.state.Has
 }
 
 // disconnect ends a session, and schedules the next one after pause. Nothing is retransmitted: the next session starts with a resync.
@@ -147,7 +146,7 @@ func (v *Volume) stepAnswer(m *Message) {
 	switch m.Kind {
 	case MsgPromise:
 		f.progress, f.has, f.todo = promised, m.Version, m.Extents
-		f.extended, f.resume = m.Extended, checkpointOf(m)
+		f.resume = checkpointOf(m)
 		f.unclear = m.Dirty
 	case MsgFetched, MsgMatched, MsgDiffers:
 		v.noteExtent(f, m)

@@ -26,11 +26,8 @@ func (v *Volume) unbound() bool { return v.state.Promised.Owner() == v.id || v.d
 func (v *Volume) ping(f *follower) {
 	if f.progress >= resyncing && v.due(f.pingAt) {
 		f.pingAt = v.after(pingEvery - v.now%pingEvery) // aligned across all volumes, so that the node wakes up only once
-		if f.extended {
-			v.post(MsgPing, f.id, v.epoch, f.session, 0).Asked = v.now // urgent: the lease must not wait for queued writes
-		} else {
-			v.send(f, MsgPing).Asked = v.now
-		}
+		// The ping is urgent: the lease must not wait for queued writes.
+		v.post(MsgPing, f.id, v.epoch, f.session, 0).Asked = v.now
 	}
 }
 

@@ -32,7 +32,7 @@ const (
 	MsgReset                                // no session: a frame is missing, or a lease forbids the promise
 )
 
-// Kinds that are sent only in an extended session, see [Message.Extended].
+// Kinds for digests and checkpoints.
 const (
 	MsgMatched    Kind = iota + MsgReset + 1 // response: Extent has the digest. For a fetch it is MsgFetched without the data
 	MsgDiffers                               // response: Extent does not have the digest of a MsgCompare
@@ -49,12 +49,8 @@ func (k Kind) IsResponse() bool { return k >= MsgPromise && k <= MsgDiffers }
 type Message struct {
 	Kind Kind
 	// Dirty, in MsgPromise, says that the sender has lost its lazy saves, and has only dirty extents beyond the Version of MsgPrepare.
-	// Version 0.5 neither sets nor reads it there.
-	Dirty bool
-	Firm  bool
-	// Extended, in MsgPrepare and MsgPromise, says that the sender supports digests, checkpoints, urgent pings and extents with a trailer.
-	// Version 0.2 neither sets nor reads it. A session is extended if both messages have it.
-	Extended bool
+	Dirty    bool
+	Firm     bool
 	From, To CopyID
 	Extent   Extent
 	Offset   uint32
@@ -68,7 +64,7 @@ type Message struct {
 }
 
 // IsUrgent reports whether the message is exempt from its session's ordering. A connection should send it ahead of queued data.
-func (m *Message) IsUrgent() bool { return m.Kind == MsgPing && m.Seq == 0 }
+func (m *Message) IsUrgent() bool { return m.Kind == MsgPing }
 
 // ErrMalformed is returned for a message or write that no correct sender produces. The Volume's state is unchanged.
 var ErrMalformed = errors.New("malformed")

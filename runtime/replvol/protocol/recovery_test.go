@@ -124,8 +124,8 @@ func oldDiskMeetsABlackout(w *world) {
 	w.expect(a.disk.image == b.disk.image, "the write stays lost")
 }
 
-// While b is down, a is rolled back to a server that notes no writes, and upgraded again.
-func olderServerRunsBetween(w *world) {
+// While b is down, a runs a server that notes no writes for a while.
+func serverWithoutNotesRunsBetween(w *world) {
 	a, b, _ := w.calm(2, 0)
 	w.commit(a, 0)
 	w.cutOff(b, hour, false)

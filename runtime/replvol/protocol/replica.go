@@ -12,8 +12,7 @@ type session struct {
 	from           CopyID
 	number         uint64 // the sender's Message.Session
 	received, sent uint64
-	equal          bool // a flush has arrived, so the resync is complete
-	extended       bool
+	equal          bool   // a flush has arrived, so the resync is complete
 	below          Extent // of the checkpoint that was saved in this session
 	deferred       int    // responses that wait for the disk
 }
@@ -32,7 +31,7 @@ func (v *Volume) stepPrepare(m *Message) {
 		v.takeAt = v.now + timeout // back off, or two candidates could outbid each other forever
 	}
 	v.serial++
-	v.session = session{serial: v.serial, epoch: m.Epoch, from: m.From, number: m.Session, extended: m.Extended}
+	v.session = session{serial: v.serial, epoch: m.Epoch, from: m.From, number: m.Session}
 	v.answerLater(MsgPromise, m)
 }
 
@@ -84,8 +83,6 @@ func (v *Volume) stepFrame(m *Message) {
 		v.answerLater(MsgFlushed, m)
 	case MsgClean:
 		v.clean(v.cleanFrom, m.Version)
-	case MsgPing:
-		v.pong(m)
 	case MsgRelease:
 		v.granted, v.takeAt = 0, 0
 	}
@@ -151,21 +148,18 @@ func (v *Volume) answerDeferred(c *continuation, data []byte) {
 	}
 	v.session.deferred--
 	if len(c.digest) > 0 && bytes.Equal(c.digest, digest(data)) { // rule 25
-		v.fillExtent(v.answer(MsgMatched), c.extent, nil, true)
+		v.fillExtent(v.answer(MsgMatched), c.extent, nil)
 		return
 	}
 	switch m := v.answer(c.reply); c.reply {
 	case MsgPromise:
 		m.Version, m.Extents = v.state.Has, v.differences(c.version, Checkpoint{}, nil) // rule 12
-		m.Extended = v.session.extended
-		if m.Extended {
-			cmp.Or(v.state.Resume, Checkpoint{Version: v.position}).encode(m)
-			m.Dirty = v.hasLags && !v.hasCleanBeyond(c.version)
-		}
+		cmp.Or(v.state.Resume, Checkpoint{Version: v.position}).encode(m)
+		m.Dirty = v.hasLags && !v.hasCleanBeyond(c.version)
 	case MsgDiffers:
 		m.Extent = c.extent
 	case MsgFetched:
-		v.fillExtent(m, c.extent, data, v.session.extended)
+		v.fillExtent(m, c.extent, data)
 	case MsgFlushed:
 		m.Version, m.Asked = c.version, c.asked
 	}
@@ -181,9 +175,6 @@ func (v *Volume) hasCleanBeyond(has Version) bool {
 	return false
 }
 
-func (v *Volume) fillExtent(m *Message, x Extent, data []byte, extended bool) {
-	if !extended {
-		data = data[:v.config.ExtentSize]
-	}
+func (v *Volume) fillExtent(m *Message, x Extent, data []byte) {
 	m.Extent, m.Version, m.Dirty, m.Data = x, v.versions[x], v.isDirty(x), data
 }

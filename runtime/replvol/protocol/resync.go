@@ -28,7 +28,7 @@ func (c Checkpoint) versionOf(x Extent, has Version) Version {
 	return has
 }
 
-// position returns a follower's position. A promise carries it as a checkpoint that covers no extents, which older versions ignore.
+// position returns a follower's position. A promise carries it as a checkpoint that covers no extents.
 func (c Checkpoint) position() Version {
 	if c.Below > 0 {
 		return Version{}
@@ -79,10 +79,8 @@ func (t *transfer) remaining() int { return len(t.todo) + t.underWay() }
 // resync advances the resync of a follower that has promised. has is the version of this replica's content.
 func (v *Volume) resync(f *follower, has Version) {
 	if f.progress == promised {
-		if f.extended {
-			f.doubtful = slices.Concat(f.todo, v.state.Dirty)
-			slices.Sort(f.doubtful)
-		}
+		f.doubtful = slices.Concat(f.todo, v.state.Dirty)
+		slices.Sort(f.doubtful)
 		f.progress, f.todo = resyncing, v.differences(f.has, f.resume, f.todo)
 		if list, known := v.recentDifferences(f.resume.position()); known { // rule 29
 			f.todo = list
@@ -128,7 +126,7 @@ func (v *Volume) readNext(f *follower) bool {
 // checkpoint makes the follower save its progress when a checkpoint is due (rule 24). It returns false while extents in flight must
 // be sent first.
 func (v *Volume) checkpoint(f *follower) bool {
-	if !f.extended || f.counts() || !f.advanced || v.now < f.checkpointAt {
+	if f.counts() || !f.advanced || v.now < f.checkpointAt {
 		return true
 	}
 	if f.underWay() > 0 {
@@ -176,9 +174,9 @@ func (v *Volume) sendExtent(session uint64, x Extent, data []byte, compare bool)
 			}
 		case compare && !IsHole(data):
 			f.comparing++
-			v.fillExtent(v.send(f, MsgCompare), x, digest(data), true)
+			v.fillExtent(v.send(f, MsgCompare), x, digest(data))
 		default:
-			v.fillExtent(v.send(f, MsgExtent), x, data, f.extended)
+			v.fillExtent(v.send(f, MsgExtent), x, data)
 		}
 	}
 }

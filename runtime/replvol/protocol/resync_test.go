@@ -98,24 +98,6 @@ func TestResyncSendsOnlyDirtyExtentsThatDiffer(t *testing.T) {
 	})
 }
 
-func TestLegacyReplicaGetsOnlyKindsThatItKnows(t *testing.T) {
-	tell(t, func(w *world) {
-		a, b := w.rebuild()
-		b.legacy = true
-		w.intercept = func(m *Message) time.Duration {
-			w.expect(m.Kind <= MsgReset && !m.IsUrgent() && len(m.Data) <= extentSize, "%+v is sent", *m)
-			return 0
-		}
-		w.commit(a, 1)
-		w.awaitInSync(2)
-		w.losePower(a, ms)
-		a.wants = false
-		w.sleep(time.Second)
-		w.move(b)
-		w.finish(b)
-	})
-}
-
 // The backlog takes eight times the timeout to send.
 func TestSlowLinkSlowsWritesAndKeepsLeaseAndReplica(t *testing.T) {
 	tell(t, func(w *world) {

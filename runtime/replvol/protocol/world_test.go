@@ -70,8 +70,7 @@ type host struct {
 	disk       disk
 	attachment *attachment // that the driver serves
 	wants      bool
-	legacy     bool         // its server is of version 0.2, which has no extended sessions
-	noNotes    bool         // its server is of version 0.5, which ignores recent writes
+	noNotes    bool         // its server cannot use the notes of recent writes
 	peak       [blocks]byte // the highest values that were ever durable on this host
 
 	rate       time.Duration // of its clock, in percent
@@ -306,7 +305,6 @@ func (w *world) traceReady(h *host, r *Ready) {
 // transmit sends a message over a simulated connection, which may lose, delay or occasionally reorder it.
 func (w *world) transmit(from *host, m *Message) {
 	to := w.hostOf(m.To)
-	m.Extended = m.Extended && !from.legacy && !to.legacy
 	w.counts.sent[m.Kind]++
 	if to.volume == nil || w.now < from.cutUntil[to.index] || w.oneIn(w.loss) {
 		if w.oneIn(w.hints) {

@@ -14,7 +14,7 @@ import (
 	"shoal/runtime/replvol/disk"
 )
 
-// A drill writes one block in each 16 MiB of its volume. That exceeds both the dirty list and the write-intent set of version 0.4.
+// A drill writes one block in each 16 MiB of its volume. That exceeds the shortest limit of the dirty list.
 const (
 	drillBlocks = 160
 	drillStride = 16 << 20
