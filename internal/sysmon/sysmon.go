@@ -23,7 +23,7 @@ const defaultSlack = 50 * time.Microsecond
 
 // Quiet raises the timer slack of the monitor thread, which starts no processes, so no container inherits the slack. It needs CAP_SYS_NICE.
 //
-// All other threads get the default: timer slack survives exec, and a peer of 0.2 that execs an upgrade may have raised its own.
+// All other threads get the default. A thread that the monitor starts inherits its slack, and passes that on to a binary that it executes.
 func Quiet() error {
 	monitor, err := findMonitor()
 	if err != nil {

@@ -16,7 +16,7 @@ func TestQuietFindsTheMonitor(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := setSlack(os.Getpid(), 25*time.Millisecond); err != nil { // as after an exec from a peer of 0.2
+	if err := setSlack(os.Getpid(), 25*time.Millisecond); err != nil { // as after an exec from a thread with more slack
 		t.Fatal(err)
 	}
 	if err := Quiet(); err != nil {

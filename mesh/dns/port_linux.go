@@ -35,7 +35,8 @@ const TableName = "shoal-dns"
 // TCP has the same rules. They rewrite each packet instead of using NAT, so conntrack, the host's firewall and the Service kube-dns see only
 // port 53. With NAT, a client that keeps its source port, such as nginx, would stay on the wrong port after an upgrade or a rollback.
 //
-// A peer of 0.6 listens on port 53 and leaves the table in place. So a query keeps its port unless a socket is open at SocketAddress.
+// A server that cannot install the rules listens on port 53, and leaves an existing table in place. So a query keeps its port unless a socket is
+// open at SocketAddress.
 type portRules struct {
 	mu     sync.Mutex
 	conn   *nftables.Conn

@@ -131,7 +131,7 @@ func TestHostDNSServerHasPort53(t *testing.T) {
 
 // A client that keeps its socket must follow each change of port, also behind a firewall that knows only port 53.
 // https://github.com/kubernetes/kubernetes/issues/125467, https://github.com/nginx/nginx/issues/279
-func TestOneSocketResolvesThroughUpgradeAndRollback(t *testing.T) {
+func TestOneSocketFollowsTheServersPort(t *testing.T) {
 	pod := attachPod(t)
 	runShell(t, `nft 'add table ip shoal-dns; delete table ip shoal-dns; table inet host {
 		chain input { type filter hook input priority 0; policy drop; ct state established accept; th dport 53 accept; }
@@ -149,8 +149,8 @@ func TestOneSocketResolvesThroughUpgradeAndRollback(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	released := Config{Listen: []netip.AddrPort{DefaultAddress}, ResolvConf: noUpstream(t)} // 0.6 neither installs nor removes the rules
-	for i, c := range []Config{released, {ResolvConf: noUpstream(t)}, released, {ResolvConf: noUpstream(t)}} {
+	direct := Config{Listen: []netip.AddrPort{DefaultAddress}, ResolvConf: noUpstream(t)} // it neither installs nor removes the rules
+	for i, c := range []Config{direct, {ResolvConf: noUpstream(t)}, direct, {ResolvConf: noUpstream(t)}} {
 		t.Run(fmt.Sprint("start ", i), func(t *testing.T) {
 			if err := serveWeb(t, c).Configure(record.Settings{Hosts: map[string][]netip.Addr{"many.example": many}}); err != nil {
 				t.Fatal(err)

@@ -26,7 +26,7 @@ func (k *kernelLinks) SetMTU(_ context.Context, a Attachment) (restored bool, er
 	case err != nil:
 	case wasBelowMinimum || restored:
 		err = k.restoreHost(link, a)
-	default: // version 0.4 raised the MTU without restoring the sysctls
+	default: // the peer may have died after it raised the MTU, and before it restored the sysctls
 		err = hardenLink(link.Attrs().Name, a.Second.IsValid())
 	}
 	if err != nil && a.Second.IsValid() && (wasBelowMinimum || restored) {

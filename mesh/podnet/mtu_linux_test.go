@@ -50,7 +50,7 @@ func startDualStackPod(t *testing.T) *dualStackPod {
 	return p
 }
 
-// resize changes the MTU as version 0.4 did.
+// resize changes the MTU of both ends, as another process would.
 func (p *dualStackPod) resize(t *testing.T, mtu int) {
 	must(t, p.Links().LinkSetMTU(p.end, mtu), netlink.LinkSetMTU(p.host, mtu))
 }
@@ -87,11 +87,11 @@ func TestLostIPv6AddressIsRestored(t *testing.T) {
 		p.network.Adopt(t.Context(), "pod", p.Path())
 	}
 	for name, script := range map[string]func(*testing.T, *dualStackPod){
-		"0.4 lowered the MTU": func(t *testing.T, p *dualStackPod) {
+		"the MTU was lowered while the peer was down": func(t *testing.T, p *dualStackPod) {
 			p.resize(t, 1220)
 			restart(t, p)
 		},
-		"0.4 lowered and raised the MTU": func(t *testing.T, p *dualStackPod) {
+		"the MTU was lowered and raised while the peer was down": func(t *testing.T, p *dualStackPod) {
 			p.resize(t, 1220)
 			p.resize(t, DefaultMTU)
 			must(t, p.network.links.(*kernelLinks).configureHost(p.host, p.network.Node(), p.network.pods["pod"]))

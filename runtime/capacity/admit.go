@@ -44,7 +44,7 @@ type Reservation struct {
 	HostPorts []HostPort          `json:"hostPorts,omitempty"`
 	// Devices are allocated to the pod's resource claims.
 	Devices []ClaimedDevice `json:"devices,omitempty"`
-	// Claimed names the Requests that resource claims satisfy. An older node ignores this field and refuses those requests.
+	// Claimed names the Requests that resource claims satisfy.
 	Claimed []corev1.ResourceName `json:"claimed,omitempty"`
 	// Priority is the pod's priority. Keep nominates the pod for capacity that other pods are vacating, instead of requesting a
 	// grant: for KeepTTL the node withholds that capacity from pods of lower priority. A nomination is not granted.

@@ -25,8 +25,7 @@ func Reservations(asking, keeping []*corev1.Pod) []Reservation {
 	return reservations
 }
 
-// Releases returns reservations that cancel the grants of pods. An older node takes a release for a nomination without requests,
-// which withholds only one pod slot, for KeepTTL.
+// Releases returns reservations that cancel the grants of pods.
 func Releases(pods []*corev1.Pod) []Reservation {
 	var releases []Reservation
 	for _, pod := range pods {

@@ -23,7 +23,7 @@ const (
 	// extentSize is the unit in which files are compared, and the longest byte string.
 	extentSize    = 1 << 20
 	maxAttributes = 1 << 16
-	// firstSpecialID is above the IDs of regular files. Version 0.4 ignores the IDs from here on, and restores separate files.
+	// firstSpecialID is above the IDs of regular files.
 	firstSpecialID = 1 << 62
 )
 

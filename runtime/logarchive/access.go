@@ -20,7 +20,7 @@ import (
 // archive. And it seals that file, which makes it a segment, so early that a namespace has few bytes outside of the archive's limits.
 
 const (
-	// accessPrefix begins the names of their directories. Version 0.4 ignores them, because they have no underscores.
+	// accessPrefix begins the names of their directories. Unlike those of pods, they have no underscores.
 	accessPrefix = "access."
 	// maxLiveAccess bounds the live files of one namespace after Maintain, and each live file at any time.
 	maxLiveAccess = 8 << 20

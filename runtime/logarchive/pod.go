@@ -167,7 +167,7 @@ func (a *Archive) pod(dir string) *pod {
 	if data, err := os.ReadFile(filepath.Join(a.Dir, dir, podFile)); err == nil && json.Unmarshal(data, &p.Pod) == nil && p.UID != "" {
 		p.described = true
 		p.saved = true
-	} else if parts := strings.Split(dir, "_"); len(parts) == 3 { // a pod of an older version, or a power loss
+	} else if parts := strings.Split(dir, "_"); len(parts) == 3 { // a pod that started without an archive, or a power loss
 		p.Pod = Pod{Namespace: parts[0], Name: parts[1], UID: parts[2]}
 	}
 	a.loadArchived(p)

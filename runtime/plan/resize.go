@@ -59,7 +59,7 @@ func (p *planner) resize() {
 func (p *planner) allocate() {
 	want := AllocationOf(p.pod)
 	if p.rec.Allocated == nil {
-		// The pod is new, or was started by a version that recorded no allocation. In the latter case the cgroups' values are known only if the spec
+		// The pod is new, or its checkpoint is lost or has no allocation. The values of existing cgroups are then known only if the spec
 		// has never changed.
 		p.rec.Allocated = want
 		if p.state.Sandbox == nil || p.pod.Generation <= 1 {

@@ -39,7 +39,7 @@ func (w *worker) describe(ctx context.Context, pod *corev1.Pod) logarchive.Pod {
 	return meta
 }
 
-// IdentifyLogs records the namespace's UID for the pods that lack it: those that an older version started, or that started without the cluster.
+// IdentifyLogs records the namespace's UID for the pods that lack it: those that started without the cluster, or without an archive.
 func (a *Agent) IdentifyLogs(ctx context.Context) {
 	if a.cfg.Archive == nil {
 		return

@@ -74,8 +74,8 @@ func TestLogsOutliveRestartsAndDeletion(t *testing.T) {
 	})
 }
 
-// TestLogsOfOlderVersion adopts pods that started without an archive. Only one that the cluster confirms is tied to the present namespace.
-func TestLogsOfOlderVersion(t *testing.T) {
+// TestLogsWithoutAnArchive adopts pods that started without one. Only a pod that the cluster confirms is tied to the present namespace.
+func TestLogsWithoutAnArchive(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		kept, deleted, orphan := newPod("kept"), newPod("deleted"), newPod("orphan")
 		r.start(kept, deleted, orphan)

@@ -91,11 +91,10 @@ func (w *worker) updateWatchdog() {
 	w.exemption = want
 }
 
-// classify reads the claims of a pod whose volumes are prepared, unless the checkpoint has the result. Checkpoints of 0.3 lack Freezable.
+// classify reads the claims of a pod whose volumes are prepared, unless the checkpoint has the result.
 func (w *worker) classify(ctx context.Context, pod *corev1.Pod) error {
 	w.mu.Lock()
-	policy := w.state.Record.Fencing
-	known := w.claimsRead || policy != fencing.Unknown && (policy != fencing.Fenced || w.freezable())
+	known := w.claimsRead || w.state.Record.Fencing != fencing.Unknown
 	w.mu.Unlock()
 	if known || !fencing.MayBeSingleton(pod) {
 		return nil
@@ -117,7 +116,7 @@ func (w *worker) classify(ctx context.Context, pod *corev1.Pod) error {
 		}
 		return claim, volume
 	}
-	policy = fencing.Classify(pod, lookup, w.host.cfg.LeaseDriver)
+	policy := fencing.Classify(pod, lookup, w.host.cfg.LeaseDriver)
 	freezable := policy == fencing.Fenced && fencing.Freezable(pod, lookup)
 	if failed == nil {
 		w.update(func(s *plan.PodState) {

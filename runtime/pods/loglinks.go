@@ -57,8 +57,8 @@ func (p paths) unlink(pod *corev1.Pod, all bool) error {
 	return nil
 }
 
-// adoptLogs links a pod's log directory to the location that earlier versions used, if it has logs there. Its containers keep
-// writing to the old location.
+// adoptLogs links a pod's log directory to its logs in the data directory, if it has any there. Those are stored data: the first release kept
+// all logs there, and the logs of a finished pod outlast reboots.
 func (p paths) adoptLogs(pod *corev1.Pod) error {
 	here := p.logs(pod)
 	before := filepath.Join(p.root, "logs", filepath.Base(here))

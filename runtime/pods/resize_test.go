@@ -244,8 +244,8 @@ func TestResizeThatFailsIsShown(t *testing.T) {
 	})
 }
 
-// TestPodsOfEarlierBuildsAreAdopted: a checkpoint that has no account of resources is one of a pod that goes on as it is.
-func TestPodsOfEarlierBuildsAreAdopted(t *testing.T) {
+// TestPodWithoutAllocationIsAdopted: a running pod whose checkpoint has no resources keeps running.
+func TestPodWithoutAllocationIsAdopted(t *testing.T) {
 	for generation, resizes := range map[int64]int{1: 0, 2: 1} {
 		bubble(t, func(t *testing.T, r *rig) {
 			r.ledger = node("2")
