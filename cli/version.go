@@ -3,10 +3,14 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
+	"os"
+	"strings"
 
 	"shoal/cli/client"
 	"shoal/cli/client/stdio"
+	"shoal/peer/health/crashlog"
 	"shoal/peer/maintenance/upgrade"
+	"shoal/runtime/containerd"
 )
 
 // version is set by the linker: -X shoal/cli.version=…
@@ -22,6 +26,11 @@ type versionCommand struct {
 
 // Run prints the versions of this binary. It does not contact a peer.
 func (v *versionCommand) Run(std stdio.Streams) error {
+	if self, err := os.Executable(); err == nil {
+		if err := checkStaged(self, os.Getppid()); err != nil {
+			return err
+		}
+	}
 	if v.Output == "json" {
 		encoder := json.NewEncoder(std.Out)
 		encoder.SetIndent("", "  ")
@@ -33,4 +42,18 @@ func (v *versionCommand) Run(std stdio.Streams) error {
 	}
 	_, err := fmt.Fprintf(std.Out, "shoal %s\n", client.VersionLine(version))
 	return err
+}
+
+// checkStaged fails if a peer has staged this binary for an upgrade, and the binary could not take over that peer's helpers.
+//
+// The peer asks a staged binary for its version before it changes anything, and reports a failure to the user of `peer upgrade`. A refusal
+// at the start would cost two restarts, and would reach only the log.
+func checkStaged(binary string, parent int) error {
+	if !strings.HasSuffix(binary, upgrade.Next) {
+		return nil
+	}
+	if stateDir, isPeer := crashlog.StateDirOf(parent); isPeer {
+		return containerd.CheckHelpers(stateDir)
+	}
+	return nil
 }

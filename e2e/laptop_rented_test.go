@@ -46,7 +46,6 @@ func TestRentedHosts(t *testing.T) {
 		{"setup fixes the firewalls", r.fix},
 		{"the app is served", r.deploy},
 		{"killing the unit harms nothing", r.killUnit},
-		{"processes of an earlier release leave the unit", r.adopt},
 		{"the app is served after a reboot", r.reboot},
 		{"uninstall leaves no rule", r.uninstall},
 	} {
@@ -200,20 +199,6 @@ func (r *rented) killUnit(t *testing.T) {
 	if lines := h.does(t, leftOvers); lines != "" {
 		t.Errorf("systemd found processes in the unit:\n%s", lines)
 	}
-}
-
-// adopt puts the processes where 0.3 starts them.
-func (r *rented) adopt(t *testing.T) {
-	h := r.hosts[0]
-	h.does(t, `for procs in $(find /sys/fs/cgroup -maxdepth 3 -path '*/peer.service/cgroup.procs' | grep -E 'cgroup/(unified/|systemd/)?peer'); do
-    for pid in $(`+detachedPIDs+`); do echo $pid >$procs; done
-done`)
-	h.restartPeer(t, "systemctl restart peer")
-	wants(t, h.does(t, leftOvers), "peer-gateway", "peer-volumes")
-	h.until(t, "the processes have left the unit", func() error {
-		_, err := h.run(t.Context(), "! systemctl status peer --lines 0 | grep -E 'peer-(gateway|volumes)'")
-		return err
-	})
 }
 
 func (r *rented) reboot(t *testing.T) {

@@ -19,6 +19,7 @@ package peer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -132,6 +133,11 @@ func isRunning(ctx context.Context, cfg config.Config) bool {
 // runLocked bootstraps and runs the peer. The caller has exclusive use of the data directory.
 func runLocked(ctx context.Context, cfg config.Config, socket net.Listener) error {
 	started := time.Now()
+	if !cfg.Machine.Simulated() {
+		if err := containerd.CheckHelpers(containerd.StateDir(cfg.DataDir)); err != nil {
+			return bootstrap.Final{Err: fmt.Errorf("%w. If no peer runs here any more, as after a package upgrade, just reboot the host", err)}
+		}
+	}
 	api.LogTo(cfg.Logger)
 	retrier := &bootstrap.Retrier{Log: cfg.Logger}
 	stopWaiting := adminapi.Wait(socket, retrier.Reason)

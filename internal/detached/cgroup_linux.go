@@ -26,14 +26,13 @@ const cgroupMount = "/sys/fs/cgroup"
 // the caller's.
 type Cgroup string
 
-// Below returns the Cgroup of a peer with that --cgroup-parent. It is named after its first process, and releases remove it by that name.
+// Below returns the Cgroup of a peer with that --cgroup-parent. It is named after its first process.
 func Below(cgroupParent string) Cgroup { return Cgroup(path.Join("/", cgroupParent, "containerd")) }
 
 // hierarchy is one of those by which systemd tracks the processes of units.
 type hierarchy struct {
 	mount string
-	// controllers is its field in /proc/PID/cgroup, which is empty for cgroup v2.
-	controllers string
+	named bool // it is systemd's hierarchy of cgroup v1
 }
 
 // hierarchies returns cgroup v2 and the named hierarchy of cgroup v1, as far as they are mounted.
@@ -49,7 +48,7 @@ func (c Cgroup) hierarchies() (found []hierarchy) {
 		}
 	}
 	if _, err := os.Stat(cgroupMount + "/systemd/tasks"); err == nil {
-		found = append(found, hierarchy{mount: cgroupMount + "/systemd", controllers: "name=systemd"})
+		found = append(found, hierarchy{mount: cgroupMount + "/systemd", named: true})
 	}
 	return found
 }
@@ -81,7 +80,7 @@ func (c Cgroup) Start(command *exec.Cmd) error {
 		if err != nil {
 			return err
 		}
-		if h.controllers != "" {
+		if h.named {
 			tasks = filepath.Join(dir, "tasks")
 			continue
 		}
@@ -120,34 +119,6 @@ func (c Cgroup) Move(pid int) error {
 	return nil
 }
 
-// Adopt moves the processes that an earlier release has left in the caller's own cgroup, if matches accepts their command lines. Containers
-// are in other cgroups, so no command line lets one escape its own.
-func (c Cgroup) Adopt(matches func(args []string) bool) error {
-	hierarchies := c.hierarchies()
-	if len(hierarchies) == 0 {
-		return nil
-	}
-	moved := map[int]bool{}
-	for before := -1; len(moved) > before; { // a process may have forked before its move
-		before = len(moved)
-		pids, err := hierarchies[0].siblings()
-		if err != nil {
-			return err
-		}
-		for _, pid := range pids {
-			line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-			if err != nil || moved[pid] || !matches(strings.Split(string(line), "\x00")) {
-				continue
-			}
-			if err := c.Move(pid); err != nil {
-				return err
-			}
-			moved[pid] = true
-		}
-	}
-	return nil
-}
-
 // Find returns a process in the cgroup whose arguments begin with args, or 0. It needs no response from that process.
 func (c Cgroup) Find(args ...string) int {
 	for _, dir := range c.Dirs() {
@@ -161,28 +132,4 @@ func (c Cgroup) Find(args ...string) int {
 		}
 	}
 	return 0
-}
-
-// siblings returns the other processes in the caller's cgroup.
-func (h hierarchy) siblings() (pids []int, err error) {
-	groups, err := os.ReadFile("/proc/self/cgroup")
-	if err != nil {
-		return nil, err
-	}
-	for line := range strings.Lines(string(groups)) {
-		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
-		if len(fields) != 3 || fields[1] != h.controllers {
-			continue
-		}
-		procs, err := os.ReadFile(filepath.Join(h.mount, fields[2], "cgroup.procs"))
-		if err != nil {
-			return nil, err
-		}
-		for word := range strings.FieldsSeq(string(procs)) {
-			if pid, err := strconv.Atoi(word); err == nil && pid != os.Getpid() {
-				pids = append(pids, pid)
-			}
-		}
-	}
-	return pids, nil
 }

@@ -101,9 +101,6 @@ func (c Config) openRuntime(ctx context.Context, neighbours func(ctx context.Con
 		CgroupRoot: c.cgroupRoot(), Lease: true, Registries: c.Registries, Neighbours: neighbours, Mounts: c.Mounts,
 		PodPids: max(c.PodMaxPids, 0), Logger: c.Log,
 	}
-	if err := containerd.AdoptDetached(config.StateDir, config.CgroupRoot); err != nil {
-		c.Log.Warn("processes of an earlier release may remain in the peer's unit, where `systemctl kill` reaches them", "error", err)
-	}
 	var host hostRuntime
 	if c.Containerd == "" {
 		program, err := embedded.Find(embedded.Containerd, dir)

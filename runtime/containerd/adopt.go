@@ -55,6 +55,9 @@ func (e *Engine) adopt(ctx context.Context) error {
 	if err := e.sweepContainers(ctx); err != nil {
 		return err
 	}
+	if err := e.removeDecoys(); err != nil {
+		return err
+	}
 	if err := e.loadSandboxes(ctx); err != nil {
 		return err
 	}
@@ -66,19 +69,12 @@ func (e *Engine) adoptContainers(ctx context.Context) {
 	_, containers := e.all()
 	var all sync.WaitGroup
 	for _, c := range containers {
-		if !c.LayerMarked && !c.Pause {
-			all.Go(func() { e.markAdoptedLayer(ctx, c) })
-		}
-		switch {
-		case c.Shim != "":
+		if c.Shim != "" {
 			all.Go(func() {
 				if !e.finishRecorded(c) {
 					e.adoptShared(ctx, c)
 				}
 			})
-		case c.is(engine.StatusCreated) && !c.wasStarted() && c.Runtime == "" && !e.config.SystemShim:
-			// An earlier release has created it for the pod's own shim. The sweep removes it, and the node agent creates it again.
-			e.dropContainer(c.ID)
 		}
 	}
 	all.Wait()
@@ -283,7 +279,7 @@ func (e *Engine) Teardown(ctx context.Context) error {
 	if err := errors.Join(failed...); err != nil {
 		return err
 	}
-	for _, name := range []string{"p", "k", "b", "h", "s", "r", "spare", "fence", "exempt", "freezable", "frozen", "heartbeat"} {
+	for _, name := range []string{"p", "k", "b", "h", "s", "r", "fence", "exempt", "freezable", "frozen", "heartbeat"} {
 		failed = append(failed, os.RemoveAll(path.Join(e.config.StateDir, name)))
 	}
 	return errors.Join(failed...)

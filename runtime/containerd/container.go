@@ -15,6 +15,7 @@ import (
 
 	"github.com/containerd/containerd/v2/core/mount"
 
+	"shoal/internal/rules/protocol"
 	"shoal/runtime/containerd/exitrecord"
 	"shoal/runtime/engine"
 )
@@ -47,7 +48,7 @@ type record struct {
 	Program               string              `json:",omitempty"` // of the sandbox
 	Shim                  string              `json:",omitempty"` // name of its shared shim; empty if it is a task of containerd
 	User                  *engine.ProcessUser `json:",omitempty"`
-	LayerMarked           bool                `json:",omitempty"` // by markLayer; false in the records of versions up to 0.6
+	Level                 protocol.Level      `json:",omitempty"` // of the peer that created it; see CheckHelpers
 }
 
 type startRecord struct {

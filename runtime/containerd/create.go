@@ -19,6 +19,7 @@ import (
 	"github.com/containerd/typeurl/v2"
 	"golang.org/x/sync/errgroup"
 
+	"shoal/internal/rules/protocol"
 	"shoal/runtime/containerd/failure"
 	"shoal/runtime/containerd/imagestore"
 	"shoal/runtime/engine"
@@ -90,6 +91,7 @@ func (m *creator) Create(ctx context.Context, spec engine.ContainerSpec) (engine
 		Program:     sandbox.Program,
 		Shim:        m.shims.shimFor(sandbox),
 		CreatedAt:   time.Now(),
+		Level:       protocol.Current,
 	}, m.containerDir(id))
 	if _, err := parseSignal(signal); err != nil {
 		return engine.ContainerState{}, fmt.Errorf("%w: %w", engine.ErrConfig, err)
@@ -166,7 +168,6 @@ func (m *creator) makeContainer(ctx context.Context, c *container, image *images
 	if err := m.markLayer(c.mounts, c.PodUID); err != nil {
 		return failure.Disk(err)
 	}
-	c.LayerMarked = true
 	if err := fillFromImage(ctx, c.mounts, input.spec.Mounts); err != nil {
 		return err
 	}

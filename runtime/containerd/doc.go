@@ -10,7 +10,7 @@
 //
 // Containers are children of a shim that all pods share, and that the engine calls directly (package shimapi). They survive the death of the peer,
 // of containerd and of either process of the shim: Open adopts them, and the shim records exits that happened meanwhile. Containers of a third-party
-// shim, of the system's containerd and of releases before 0.3 are containerd's tasks instead.
+// shim and of the system's containerd are containerd's tasks instead.
 //
 // Pods that must never run twice (SandboxSpec.Identity) are the exception: when the peer stops calling Renewed because it lost its lease or died,
 // the daemon freezes or kills their processes. Package fence describes how, and its limits.

@@ -63,7 +63,7 @@ func Open(ctx context.Context, config Config) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	shims := openShims(ctx, l, cgroups)
+	shims := newShims(l, cgroups)
 	e, err := build(l.in(ctx), shims, lease, &specBuilder{cgroups: cgroups, oomMin: oomMin})
 	if err != nil {
 		return nil, errors.Join(err, shims.close(), l.client.Close())

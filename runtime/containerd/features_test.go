@@ -272,7 +272,7 @@ func TestRuntimeHandlers(t *testing.T) {
 	if out := h.output(state); state.ExitCode != 7 || out["stdout"] != "to stdout\n" || out["stderr"] != "to stderr\n" {
 		t.Errorf("exit code %d, output %q", state.ExitCode, out)
 	}
-	// Streams take another path than on the shared shim, the same as for containers of releases before 0.3.
+	// Streams take another path than on the shared shim.
 	var out safeBuffer
 	code, err := h.engine.Exec(t.Context(), running.ID, []string{"/probe", "echo"}, engine.Stdio{In: strings.NewReader("one\n"), Out: &out})
 	if err != nil || code != 0 || out.String() != "ONE\nend of input\n" {

@@ -3,7 +3,6 @@
 package containerd
 
 import (
-	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -31,17 +30,6 @@ func (l *link) markLayer(mounts []mount.Mount, podUID string) error {
 		}
 	}
 	return nil
-}
-
-// markAdoptedLayer is markLayer for a container of an earlier version.
-func (l *link) markAdoptedLayer(ctx context.Context, c *container) {
-	mounts, err := l.snapshots.Mounts(l.in(ctx), c.ID)
-	if err == nil {
-		err = l.markLayer(mounts, c.PodUID)
-	}
-	if err != nil {
-		l.logger.Debug("a full disk cannot free the writable layer of an adopted container", "container", c.ID, "error", err)
-	}
 }
 
 // WritableLayers returns the upper directories of all containers, also of exited ones, by pod UID. root is DaemonConfig.Root. It does not call

@@ -16,6 +16,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 
 	"shoal/internal/podexec"
+	"shoal/internal/rules/protocol"
 	"shoal/runtime/containerd/failure"
 	"shoal/runtime/engine"
 )
@@ -41,6 +42,7 @@ func (sb *sandboxes) startPause(ctx context.Context, s *sandbox) error {
 		Name:      pauseName,
 		Cgroup:    s.Cgroup + "/" + id,
 		CreatedAt: time.Now(),
+		Level:     protocol.Current,
 		Pause:     true,
 		Runtime:   s.Runtime,
 		Shim:      sb.shims.shimFor(s),

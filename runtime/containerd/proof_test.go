@@ -245,7 +245,7 @@ func TestCachedImagesNeedNoRegistry(t *testing.T) {
 	direct, err := client.New(h.daemon.Socket(), client.WithDefaultNamespace("shoal"))
 	check(t, err)
 	defer direct.Close()
-	_, err = direct.Pull(t.Context(), earlier, client.WithPullUnpack) // as 0.3 did: no blob has a label of ours
+	_, err = direct.Pull(t.Context(), earlier, client.WithPullUnpack) // as in an old data directory: no blob has a label of ours
 	check(t, err)
 	h.reopen()
 	h.pull(t, earlier, nil)

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"shoal/internal/atomicfile"
+	"shoal/internal/rules/protocol"
 	"shoal/runtime/containerd/failure"
 	"shoal/runtime/engine"
 )
@@ -23,15 +24,15 @@ type sandbox struct {
 	SharedPID   bool
 	Identity    bool   // listed for the watchdog
 	Cgroup      string // absolute, below the cgroup mounts
-	ShimAddress string // where a peer before 0.3 has started the pod's own shim, or would start it after a rollback
-	ShimOwner   string `json:",omitempty"` // the ID to send in the shim's Shutdown, if it is not the pod's UID
 	PauseID     string // container that holds the shared pid namespace
 	FirstID     uint32 `json:",omitempty"` // the host ID of the pod's root user; 0 without a user namespace
 	Runtime     string `json:",omitempty"` // containerd's name of a foreign handler's shim; empty for our own
 	Program     string `json:",omitempty"` // the OCI runtime of its handler; empty for our own
 	// Limits are those of the pod's cgroup, kept to re-create the cgroup if it was removed.
 	Limits engine.Resources
-	dir    string
+	// Level is that of the peer that created the sandbox; see CheckHelpers.
+	Level protocol.Level `json:",omitempty"`
+	dir   string
 }
 
 const sandboxFile = "sandbox.json"

@@ -7,16 +7,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/rules/protocol"
 	"shoal/runtime/containerd/failure"
 	"shoal/runtime/containerd/imagestore"
 	"shoal/runtime/engine"
@@ -69,6 +70,7 @@ func (sb *sandboxes) CreateSandbox(ctx context.Context, spec engine.SandboxSpec)
 			Labels:    maps.Clone(spec.Labels),
 			CreatedAt: time.Now(),
 		},
+		Level:       protocol.Current,
 		HostNetwork: spec.HostNetwork,
 		HostIPC:     spec.HostIPC,
 		SharedPID:   spec.ShareProcessNamespace && !spec.HostPID,
@@ -113,7 +115,6 @@ func (sb *sandboxes) makeSandbox(ctx context.Context, s *sandbox, spec engine.Sa
 	var parts errgroup.Group
 	parts.Go(func() error { return pinNamespaces(s.dir, spec, s.FirstID) })
 	if sb.shims.shimFor(s) != "" {
-		s.ShimAddress = sb.shims.shimAddress(s.PodUID)
 		parts.Go(func() error {
 			sb.shims.prestart()
 			return nil
@@ -189,9 +190,6 @@ func (sb *sandboxes) destroySandbox(ctx context.Context, s *sandbox) error {
 			return err
 		}
 	}
-	if err := sb.shims.stopShim(ctx, s); err != nil {
-		return err
-	}
 	if err := sb.cgroups.remove(s.Cgroup); err != nil {
 		return err
 	}
@@ -216,6 +214,27 @@ func (sb *sandboxes) destroySandbox(ctx context.Context, s *sandbox) error {
 	return nil
 }
 
+// removeDecoys removes the decoy sandboxes. A decoy is an empty directory among the sandboxes, with a link to a shim's socket.
+//
+// For 0.7: it creates a decoy for each shim. It needs none after a rollback.
+func (sb *sandboxes) removeDecoys() error {
+	decoys, err := filepath.Glob(sb.sandboxDir(".shim-*"))
+	if len(decoys) == 0 {
+		return err
+	}
+	dir := filepath.Join(sb.config.StateDir, "s") // containerd keeps the sockets of third-party shims here too
+	entries, _ := os.ReadDir(dir)                 // if it is missing, so are the links
+	for _, entry := range entries {
+		if entry.Type() == fs.ModeSymlink {
+			err = errors.Join(err, removeIfThere(filepath.Join(dir, entry.Name())))
+		}
+	}
+	for _, decoy := range decoys {
+		err = errors.Join(err, removeIfThere(decoy))
+	}
+	return err
+}
+
 // loadSandboxes adopts the sandboxes of an earlier process, and destroys the incomplete ones.
 func (sb *sandboxes) loadSandboxes(ctx context.Context) error {
 	entries, err := os.ReadDir(sb.sandboxDir(""))
@@ -223,18 +242,12 @@ func (sb *sandboxes) loadSandboxes(ctx context.Context) error {
 		return err
 	}
 	for _, entry := range entries {
-		if strings.HasPrefix(entry.Name(), rollbackGuard) {
-			continue
-		}
 		s := &sandbox{dir: sb.sandboxDir(entry.Name())}
 		s.PodUID = entry.Name()
 		err := readJSON(filepath.Join(s.dir, sandboxFile), s)
 		if err == nil && s.intact() {
 			sb.table.addSandbox(s)
 			sb.ids.note(s.FirstID)
-			if s.Limits.CPUShares == 0 { // 0.1 did not record the shares
-				s.Limits.CPUShares = sb.cgroups.shares(s.Cgroup)
-			}
 			if err := sb.config.Mounts.Keep(s.mounts()...); err != nil {
 				sb.logger.Warn("a pod's mounts will not be restored if another process unmounts them", "pod", s.PodUID, "error", err)
 			}
@@ -243,9 +256,6 @@ func (sb *sandboxes) loadSandboxes(ctx context.Context) error {
 		sb.logger.Info("sandbox is incomplete, removing it", "pod", s.PodUID, "error", err)
 		if s.Cgroup == "" {
 			s.Cgroup = path.Join(sb.cgroups.root, "pod"+s.PodUID)
-		}
-		if s.ShimAddress == "" && !sb.config.SystemShim {
-			s.ShimAddress = sb.shims.shimAddress(s.PodUID)
 		}
 		if err := sb.destroySandbox(ctx, s); err != nil {
 			return fmt.Errorf("remove the rest of sandbox %s: %w", s.PodUID, err)

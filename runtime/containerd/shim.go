@@ -50,15 +50,11 @@ type shims struct {
 	launching sync.Mutex // held while a shim's socket is created or removed
 }
 
-func openShims(ctx context.Context, l *link, cgroups *cgroupTree) *shims {
-	sh := &shims{
+func newShims(l *link, cgroups *cgroupTree) *shims {
+	return &shims{
 		link: l, cgroups: cgroups, current: shimName(l.config),
 		fdStore: fdStore{kept: map[string]keptContainer{}}, hangLimit: shimHangLimit,
 	}
-	if err := sh.stopSpareShim(ctx); err != nil {
-		l.logger.Warn("the spare shim of an earlier release did not exit", "error", err)
-	}
-	return sh
 }
 
 // shimName hashes everything that a shim passes on to containers: the binaries, whose paths contain their hashes, and the namespaces
@@ -164,7 +160,7 @@ func (sh *shims) prestart() {
 func (sh *shims) launch(name string) error {
 	dir := sh.shimDir(name)
 	path := filepath.Join(dir, shimapi.Socket)
-	if err := errors.Join(os.MkdirAll(dir, 0o700), removeIfThere(path), sh.addRollbackGuard(name, path)); err != nil {
+	if err := errors.Join(os.MkdirAll(dir, 0o700), removeIfThere(path)); err != nil {
 		return err
 	}
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
@@ -280,7 +276,7 @@ func (sh *shims) retire(name string) error {
 		}
 	}
 	dir := sh.shimDir(name)
-	err := errors.Join(sh.removeRollbackGuard(name), removeIfThere(filepath.Join(dir, shimapi.Socket)), removeIfThere(filepath.Join(dir, shimLog)))
+	err := errors.Join(removeIfThere(filepath.Join(dir, shimapi.Socket)), removeIfThere(filepath.Join(dir, shimLog)))
 	_ = os.Remove(dir) // a shim that has died leaves files for its successor
 	return err
 }

@@ -3,7 +3,6 @@
 package containerd_test
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -14,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/runtime/containerd"
+	"shoal/runtime/containerd/shimapi"
 	"shoal/runtime/engine"
 )
 
@@ -51,22 +51,27 @@ func TestShimOfAnEarlierBuild(t *testing.T) {
 	h.waitShims(0)
 }
 
-// TestShimYieldsToAnOlderPeer: a peer before 0.3 restarts the containers that it cannot see, so they must have stopped by then.
-func TestShimYieldsToAnOlderPeer(t *testing.T) {
+// For 0.7: it leaves a decoy sandbox for each shim.
+func TestDecoySandboxIsRemoved(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, nil)
-	state := h.run(h.spec(h.sandbox(nil), "stubborn"))
-	if err := errors.Join(h.engine.Close(), h.engine.StopIncompleteSandboxes(t.Context())); err != nil {
-		t.Fatal(err)
+	state := h.run(h.spec(h.sandbox(nil), "sleep"))
+	sockets, err := filepath.Glob(filepath.Join(h.stateDir, "h", "*", shimapi.Socket))
+	if err != nil || len(sockets) != 1 {
+		t.Fatalf("the shims' sockets: %q, %v", sockets, err)
 	}
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil || running(state.PID) || bytes.Contains(mounts, []byte(state.ID)) {
-		t.Errorf("the container runs (%v) or is mounted: %v", running(state.PID), err)
+	decoy := filepath.Join(h.stateDir, "p", ".shim-"+filepath.Base(filepath.Dir(sockets[0])))
+	link, foreign := filepath.Join(h.stateDir, "s", "0123456789abcdef01234567"), filepath.Join(h.stateDir, "s", "foreign")
+	check(t, errors.Join(os.Mkdir(decoy, 0o700), os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(sockets[0], link)))
+	check(t, unix.Mknod(foreign, unix.S_IFSOCK|0o600, 0))
+	h.reopen()
+	for path, stays := range map[string]bool{decoy: false, link: false, foreign: true, sockets[0]: true} {
+		if _, err := os.Lstat(path); (err == nil) != stays {
+			t.Errorf("%s: %v", path, err)
+		}
 	}
-	h.waitShims(0)
-	h.open()
-	if now := h.state(state.ID); now.Status != engine.StatusExited || now.ExitCode != 137 {
-		t.Errorf("after another upgrade: %+v", now)
+	if now := h.state(state.ID); now.Status != engine.StatusRunning || now.PID != state.PID {
+		t.Errorf("after the upgrade: %+v", now)
 	}
 }
 

@@ -14,7 +14,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -23,7 +25,7 @@ import (
 
 	"shoal/internal/hang"
 	"shoal/internal/pidfd"
-	"shoal/internal/rules/deadlines"
+	"shoal/internal/rules/protocol"
 	"shoal/runtime/containerd/failure"
 	"shoal/runtime/containerd/fence"
 )
@@ -77,17 +79,9 @@ type Daemon struct {
 
 	watchdog hang.Watchdog
 
-	// standInAt is the earliest time at which the daemon may stand in for the peer, if it replaced a daemon without that feature.
-	// See standInDelay.
-	standInAt time.Time
-
 	mu  sync.Mutex
 	pid int // 0 while none runs
 }
-
-// standInDelay is longer than the trial period of a new peer version (package swap). If the trial fails, the previous version starts
-// again. That version knows no stand-in, and must find its ports free.
-const standInDelay = 4 * time.Minute
 
 // StartDaemon returns once containerd accepts connections. It adopts a daemon that an earlier peer process left running on the same
 // directories. Whenever the daemon dies it is restarted with back-off, until Close is called. Containers are not affected. ctx
@@ -129,7 +123,7 @@ func StartDaemon(ctx context.Context, config DaemonConfig) (*Daemon, error) {
 }
 
 // Socket is where the daemon listens.
-func (d *Daemon) Socket() string { return filepath.Join(d.config.StateDir, "containerd.sock") }
+func (d *Daemon) Socket() string { return daemonSocket(d.config.StateDir) }
 
 // PID of the daemon, 0 while it is being started again.
 func (d *Daemon) PID() int {
@@ -160,8 +154,6 @@ func (d *Daemon) Close(stop bool) error {
 type process struct {
 	pid  int
 	gone <-chan struct{} // closed when it exits
-	// outdated marks an adopted daemon of another release.
-	outdated bool
 }
 
 // ensure adopts the daemon of these directories or starts one.
@@ -192,16 +184,12 @@ func (d *Daemon) setPID(pid int) {
 }
 
 func (d *Daemon) arguments() []string {
-	arguments := []string{
+	return []string{
 		d.config.Program, "--root", d.config.Root, "--state", filepath.Join(d.config.StateDir, "c"),
 		"--address", d.Socket(), "--shim-sockets", filepath.Join(d.config.StateDir, "s"),
 		"--log-level", d.config.LogLevel, "--fence", d.config.StateDir, "--fence-after", d.config.FenceAfter.String(),
-		dataFlag, d.config.DataDir,
+		"--data-dir", d.config.DataDir,
 	}
-	if wait := time.Until(d.standInAt); wait > 0 {
-		arguments = append(arguments, "--stand-in-after", wait.String())
-	}
-	return arguments
 }
 
 const asKubelet = "/kubelet" // see poseAsKubelet
@@ -216,38 +204,40 @@ func poseAsKubelet(command *exec.Cmd, kubeletDir string) {
 	}
 }
 
-// dataFlag distinguishes a daemon that can stand in for its peer from the daemons of older releases.
-const dataFlag = "--data-dir"
+func pidFile(stateDir string) string { return filepath.Join(stateDir, "containerd.pid") }
 
-func (d *Daemon) pidFile() string { return filepath.Join(d.config.StateDir, "containerd.pid") }
+func daemonSocket(stateDir string) string { return filepath.Join(stateDir, "containerd.sock") }
 
-// adopt finds a daemon that an earlier peer started. The process ID alone
-// proves nothing, since the kernel uses it again: its command line must name our socket.
+// findDaemon returns the running daemon of a state directory, and its command line. The caller closes the process. The recorded process ID
+// alone proves nothing, since the kernel uses it again: the command line must name our socket.
+func findDaemon(stateDir string) (running *pidfd.Process, pid int, args []string) {
+	data, err := os.ReadFile(pidFile(stateDir))
+	if err != nil {
+		return nil, 0, nil
+	}
+	if pid, err = strconv.Atoi(string(bytes.TrimSpace(data))); err != nil {
+		return nil, 0, nil
+	}
+	if running, err = pidfd.Open(pid); err != nil {
+		return nil, 0, nil
+	}
+	if args = procStrings(pid, "cmdline"); !slices.Contains(args, daemonSocket(stateDir)) {
+		_ = running.Close()
+		return nil, 0, nil
+	}
+	return running, pid, args
+}
+
+// procStrings returns the command line or the environment of a process. The result is empty if the process has exited.
+func procStrings(pid int, file string) []string {
+	data, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
+	return strings.FieldsFunc(string(data), func(r rune) bool { return r == 0 })
+}
+
+// adopt finds a daemon that an earlier peer started.
 func (d *Daemon) adopt() (process, bool) {
-	data, err := os.ReadFile(d.pidFile())
-	if err != nil {
-		return process{}, false
-	}
-	pid, err := strconv.Atoi(string(bytes.TrimSpace(data)))
-	if err != nil {
-		return process{}, false
-	}
-	running, err := pidfd.Open(pid)
-	if err != nil {
-		return process{}, false
-	}
-	command, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-	if err != nil || !bytes.Contains(command, []byte("\x00"+d.Socket()+"\x00")) {
-		_ = running.Close()
-		return process{}, false
-	}
-	if d.config.DataDir != "" && !bytes.Contains(command, []byte("\x00"+dataFlag+"\x00")) {
-		_ = running.Close()
-		d.config.Logger.Info("replacing containerd of an earlier release, which cannot hold the peer's sockets; containers keep running", "pid", pid)
-		if err := terminate(pid, stopTimeout); err != nil {
-			d.config.Logger.Warn("the earlier containerd did not exit", "error", err)
-		}
-		d.standInAt = time.Now().Add(standInDelay)
+	running, pid, _ := findDaemon(d.config.StateDir)
+	if running == nil {
 		return process{}, false
 	}
 	d.config.Logger.Info("containerd adopted", "pid", pid)
@@ -257,7 +247,7 @@ func (d *Daemon) adopt() (process, bool) {
 		defer running.Close()
 		_ = running.Wait(context.Background()) // after an error, the supervisor adopts the daemon again
 	}()
-	return process{pid: pid, gone: gone, outdated: !bytes.HasPrefix(command, []byte(d.config.Program))}, true
+	return process{pid: pid, gone: gone}, true
 }
 
 // start runs the daemon in its own session, so that a Ctrl-C meant for the peer does not reach it. It logs to a file, because a pipe
@@ -273,12 +263,13 @@ func (d *Daemon) start() (process, error) {
 	poseAsKubelet(command, d.config.KubeletDir)
 	command.Stdout, command.Stderr = logFile, logFile
 	command.Dir = d.config.StateDir
+	command.Env = append(os.Environ(), levelVariable+strconv.Itoa(int(protocol.Current)))
 	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := command.Start(); err != nil {
 		return process{}, fmt.Errorf("containerd: %w", err)
 	}
 	p := process{pid: command.Process.Pid, gone: pidfd.Reap(command)}
-	if err := os.WriteFile(d.pidFile(), []byte(strconv.Itoa(p.pid)), 0o600); err != nil {
+	if err := os.WriteFile(pidFile(d.config.StateDir), []byte(strconv.Itoa(p.pid)), 0o600); err != nil {
 		return p, errors.Join(fmt.Errorf("containerd: %w", failure.Disk(err)), terminate(p.pid, stopTimeout))
 	}
 	return p, nil
@@ -322,8 +313,11 @@ func (d *Daemon) supervise(ctx context.Context, p process) {
 	backoff := firstBackoff
 	for {
 		since := time.Now()
-		if !d.awaitExit(ctx, p) {
+		select {
+		case <-ctx.Done():
 			return
+		case <-p.gone:
+			d.config.Logger.Warn("containerd died, starting it again", "pid", p.pid, "log", d.lastLog())
 		}
 		d.setPID(0)
 		if time.Since(since) > steadyAfter {
@@ -344,38 +338,6 @@ func (d *Daemon) supervise(ctx context.Context, p process) {
 			case <-time.After(backoff):
 			}
 			backoff = min(2*backoff, maxBackoff)
-		}
-	}
-}
-
-// replaceAfter is the lease age at which a daemon of another release is replaced, early enough for its successor to be up before fencing begins.
-const replaceAfter = fence.After - 2*time.Second
-
-// awaitExit returns true when the daemon has exited, and false when ctx is done.
-//
-// The watchdog of an adopted daemon may not support exemptions or freezing, so the daemon is terminated before it could kill a pod
-// that should survive. It is not terminated earlier, because it may carry the tunnel, and an upgrade must not interrupt traffic.
-func (d *Daemon) awaitExit(ctx context.Context, p process) bool {
-	for dir := fence.Dir(d.config.StateDir); ; {
-		var look <-chan time.Time
-		if p.outdated {
-			look = time.After(deadlines.Watch)
-		}
-		select {
-		case <-ctx.Done():
-			return false
-		case <-p.gone:
-			d.config.Logger.Warn("containerd died, starting it again", "pid", p.pid, "log", d.lastLog())
-			return true
-		case <-look:
-		}
-		if overdue, _ := dir.Overdue(replaceAfter); overdue && dir.AnySpared() { // an unreadable heartbeat is the watchdog's to report
-			d.config.Logger.Info("replacing containerd of another release, whose watchdog may kill spared pods; containers keep running",
-				"pid", p.pid)
-			if err := terminate(p.pid, deadlines.Watch); err != nil {
-				d.config.Logger.Warn("containerd of another release does not exit", "error", err)
-			}
-			return true
 		}
 	}
 }

@@ -17,9 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/internal/testkit/polling"
 	"shoal/runtime/containerd"
-	"shoal/runtime/containerd/fence"
 	"shoal/runtime/engine"
 )
 
@@ -203,43 +201,6 @@ func TestDaemonIsAdopted(t *testing.T) {
 		}
 		return nil
 	})
-}
-
-func TestDaemonOfAnotherReleaseIsReplacedBeforeFencing(t *testing.T) {
-	t.Parallel()
-	h := newHost(t, nil)
-	steady, old := h.run(h.spec(h.sandbox(nil), "sleep")), h.daemon.PID()
-	config := h.daemonConfig()
-	upgraded := filepath.Join(t.TempDir(), "peer-containerd")
-	if err := errors.Join(h.daemon.Close(false), os.Symlink(config.Program, upgraded)); err != nil {
-		t.Fatal(err)
-	}
-	config.Program = upgraded
-	var err error
-	if h.daemon, err = containerd.StartDaemon(t.Context(), config); err != nil {
-		t.Fatal(err)
-	}
-	if err := h.engine.Exempt(steady.PodUID, true); err != nil {
-		t.Fatal(err)
-	}
-	polling.Throughout(t, 100*time.Millisecond, time.Second, "it stays while no fencing is due", func() error {
-		if now := h.daemon.PID(); now != old {
-			return fmt.Errorf("process %d, was %d", now, old)
-		}
-		return nil
-	})
-	if err := fence.Dir(h.stateDir).Renewed(time.Now().Add(-fence.After)); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "containerd of this release runs", func() error {
-		if now := h.daemon.PID(); now == 0 || now == old {
-			return errors.New("not yet")
-		}
-		return nil
-	})
-	if !running(steady.PID) {
-		t.Error("a container has not survived")
-	}
 }
 
 func TestDaemonThatCannotStartSaysWhy(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 // Unresponsive returns for how long the daemon has not responded, or 0.
 func (d *Daemon) Unresponsive() time.Duration { return d.watchdog.Unresponsive() }
 
-// killIfHung pings the daemon until ctx ends. The ping needs no disk, and every version answers it.
+// killIfHung pings the daemon until ctx ends. The ping needs no disk.
 func (d *Daemon) killIfHung(ctx context.Context) {
 	conn, err := grpc.NewClient("unix://"+d.Socket(), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithStaticStreamWindowSize(64<<10), // a dynamic window would add an HTTP/2 ping to each call

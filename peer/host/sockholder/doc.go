@@ -19,5 +19,5 @@
 // # Protocol
 //
 // Messages are JSON packets on a Unix socket, with descriptors attached. Unknown fields are ignored, so either side may be older. There is no holder
-// while peer-containerd starts, with a release that had none, or with the system's containerd; the peer then works without one.
+// while peer-containerd starts, or with the system's containerd; the peer then works without one.
 package sockholder

@@ -36,9 +36,10 @@ type message struct {
 	// Names is whether the peer serves DNS itself, and Renews whether it renews its lease.
 	Names  *bool `json:"names,omitempty"`
 	Renews *bool `json:"renews,omitempty"`
-	// Pongs announces that the peer responds to Ping with Pong. Vouched notifies a peer that the holder vouched during its stall,
-	// and has stopped.
-	Pongs   bool `json:"pongs,omitempty"`
+	// For 0.7: its holder pings only a peer that sends Pongs with Renews. A holder outlives upgrades, so the field may go only when
+	// containerd.CheckHelpers refuses every daemon that records no level.
+	Pongs bool `json:"pongs,omitempty"`
+	// The peer responds to Ping with Pong. Vouched notifies a peer that the holder vouched during its stall, and has stopped.
 	Ping    bool `json:"ping,omitempty"`
 	Pong    bool `json:"pong,omitempty"`
 	Vouched bool `json:"vouched,omitempty"`

@@ -165,7 +165,7 @@ func (s *StandIn) handle(conn *net.UnixConn, m message, with descriptor) {
 	case m.Pong:
 		s.resumed(conn)
 	case m.Renews != nil:
-		s.probe.supported = m.Pongs
+		s.probe.armed = true
 		if *m.Renews {
 			s.endVouching()
 		}

@@ -25,7 +25,7 @@ const (
 
 // probe is the holder's view of the connected peer's responsiveness.
 type probe struct {
-	supported bool // peers up to 0.3 do not respond to pings
+	armed     bool // the peer has reported on its lease; before that it is still starting, and may not read pings
 	pinged    bool // a response is outstanding
 	stalled   bool // the holder vouches and serves DNS because the response is overdue
 	timeout   time.Duration
@@ -90,7 +90,7 @@ func (s *StandIn) ping(age time.Duration) {
 	defer s.mu.Unlock()
 	now := time.Now()
 	switch overdue := s.probe.overdue(now, age); {
-	case s.peer == nil || !s.probe.supported || s.stopVouch != nil:
+	case s.peer == nil || !s.probe.armed || s.stopVouch != nil:
 	case !s.probe.pinged:
 		s.probe.pinged = send(s.peer, message{Ping: true}, none) == nil
 		s.probe.pingedAt = now

@@ -3,7 +3,9 @@ package sockholder
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -48,7 +50,7 @@ func TestStalledPeerIsVouchedFor(t *testing.T) {
 
 	until("the stand-in has seen the old lease", func() bool { return looks.Load() > 3 })
 	if vouching.Load() {
-		t.Fatal("a peer that has not offered to respond, as one of 0.3, is taken for stalled")
+		t.Fatal("a peer that is still starting is taken for stalled")
 	}
 	client.RenewsLease()
 	until("the stand-in vouches", vouching.Load)
@@ -123,5 +125,31 @@ func TestOldLeaseWakesTheHolderRarely(t *testing.T) {
 	}
 	if early != 12 || late != 116 {
 		t.Errorf("the holder pings %d times before the verdict, and %d times after it", early, late)
+	}
+}
+
+// For 0.7: its holder pings only a peer that sends "pongs".
+func TestPeerOffersPongs(t *testing.T) {
+	path := Socket(t.TempDir())
+	listener, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: path, Net: "unixpacket"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	client := &Client{path: path}
+	if err := client.dial(); err != nil {
+		t.Fatal(err)
+	}
+	client.sendState()
+	client.RenewsLease()
+	client.Close()
+	conn, err := listener.AcceptUnix()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	sent, err := io.ReadAll(conn)
+	if want := `{"renews":false,"pongs":true}{"renews":true,"pongs":true}`; err != nil || !strings.HasSuffix(string(sent), want) {
+		t.Errorf("the peer sends %s, %v", sent, err)
 	}
 }

@@ -2,7 +2,6 @@ package sockholder
 
 import (
 	"errors"
-	"fmt"
 	"net"
 	"runtime/debug"
 	"time"
@@ -85,7 +84,7 @@ func (s *StandIn) changeTunnel(m message, with descriptor) error {
 	return nil
 }
 
-// errNoHolder means that this peer has no holder that can run a tunnel.
+// errNoHolder means that this peer has no holder.
 var errNoHolder = errors.New("this peer has no socket holder")
 
 // requestTunnel sends one tunnel request. The caller owns the returned descriptor.
@@ -99,8 +98,7 @@ func (c *Client) requestTunnel(request tunnelMessage, with descriptor) (tunnelMe
 		return tunnelMessage{}, none, errors.Join(errNoHolder, err)
 	}
 	defer conn.Close()
-	// An older holder takes this for a request to yield a port that it does not hold, and responds without the Tunnel field.
-	m := message{Tunnel: &request, Yields: -1, Network: own}
+	m := message{Tunnel: &request, Network: own}
 	if err := errors.Join(conn.SetDeadline(time.Now().Add(responseTimeout)), send(conn, m, with)); err != nil {
 		return tunnelMessage{}, none, err
 	}
@@ -108,7 +106,7 @@ func (c *Client) requestTunnel(request tunnelMessage, with descriptor) (tunnelMe
 	switch {
 	case err != nil:
 	case response.Tunnel == nil:
-		err = fmt.Errorf("%w: it is an earlier release", errNoHolder)
+		err = errors.New("the socket holder has sent a malformed response")
 	case response.Tunnel.Problem != "":
 		err = errors.New(response.Tunnel.Problem)
 	default:

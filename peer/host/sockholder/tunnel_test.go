@@ -202,30 +202,10 @@ func TestATunnelGoesWithItsPeer(t *testing.T) {
 	}
 }
 
-// TestWithoutAnybodyWhoCarries: the peer runs the tunnel itself if the holder is in another network namespace, or is of an earlier
-// release. The latter must not cause a timeout.
+// TestWithoutAnybodyWhoCarries: the peer runs the tunnel itself if there is no holder, or if that is in another network namespace.
 func TestWithoutAnybodyWhoCarries(t *testing.T) {
-	earlier, foreign := t.TempDir(), t.TempDir()
-	listener, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: Socket(earlier), Net: "unixpacket"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer listener.Close()
-	go func() {
-		for {
-			conn, err := listener.AcceptUnix()
-			if err != nil {
-				return
-			}
-			if m, with, err := receive(conn); err == nil && (m.Yields != 0 || m.Returns) {
-				with.close()
-				_ = send(conn, message{End: true}, none) // the requester may have gone
-			} else if err == nil && m.Tunnel != nil {
-				t.Errorf("an earlier release ignores %+v, so the peer waits for its timeout", m)
-			}
-		}
-	}()
-	opened, err := tunnel.Open(t.Context(), tunnel.Config{Interface: "shltest-alone", StandIn: Connect(Socket(earlier), quiet), Logger: quiet})
+	empty, foreign := t.TempDir(), t.TempDir()
+	opened, err := tunnel.Open(t.Context(), tunnel.Config{Interface: "shltest-alone", StandIn: Connect(Socket(empty), quiet), Logger: quiet})
 	if err != nil {
 		t.Fatal(err)
 	}

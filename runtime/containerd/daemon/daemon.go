@@ -76,7 +76,6 @@ func Main(args []string, standIn StandIn) error {
 	fenceDir := flags.String("fence", "", "state directory of the peer whose pods to fence when it falls silent; empty for none")
 	fenceAfter := flags.Duration("fence-after", fence.KillAfter, "age of its last renewal at which they are frozen or killed")
 	dataDir := flags.String("data-dir", "", "data directory of the peer, if it is stood in for while it is away")
-	standInAfter := flags.Duration("stand-in-after", 0, "how long nobody stands in for that peer")
 	flags.String("root-dir", "", "the kubelet's directory, for those who look for it in this command line")
 	level := flags.String("log-level", "warn", "debug, info, warn or error")
 	if err := flags.Parse(args); err != nil {
@@ -107,11 +106,6 @@ func Main(args []string, standIn StandIn) error {
 		defer standing.Wait() // it has interfaces and sockets to close
 		defer stop()
 		standing.Go(func() {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(*standInAfter):
-			}
 			if err := standIn(ctx, *fenceDir, *dataDir); err != nil {
 				slog.Error("no process holds the peer's sockets while it restarts", "error", err)
 			}

@@ -33,7 +33,6 @@ import (
 	"fmt"
 	"math"
 	"strconv"
-	"strings"
 	"time"
 
 	"shoal/internal/rules/deadlines"
@@ -65,13 +64,11 @@ const aheadMax = deadlines.RestartMax
 // never is a renewal longer ago than any limit.
 const never = time.Duration(math.MinInt64 / 2)
 
-// heartbeatText formats a renewal, always with a sign. Peers up to 0.3 write no plus sign, and their watchdogs accept one.
+// heartbeatText formats a renewal, always with a sign.
+//
+// For 0.7: its watchdog kills instead of freezing if the heartbeat has no sign. A watchdog outlives upgrades, so the sign may go only when
+// containerd.CheckHelpers refuses every daemon that records no level.
 func heartbeatText(renewed time.Duration) []byte { return fmt.Appendf(nil, "%+d", int64(renewed)) }
-
-// peerThaws reports whether the peer that wrote a heartbeat thaws frozen pods. Those up to 0.3 do not, so after a rollback the watchdog kills.
-func peerThaws(heartbeat string) bool {
-	return strings.HasPrefix(heartbeat, "+") || strings.HasPrefix(heartbeat, "-")
-}
 
 // sight is what was seen of the heartbeat.
 type sight struct {

@@ -3,13 +3,13 @@
 package fence
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -37,19 +37,19 @@ func (d Dir) heartbeat() string { return filepath.Join(string(d), "heartbeat") }
 
 func (d Dir) pod(uid string) string { return filepath.Join(string(d), "fence", uid) }
 
-// Arm requires renewals from now on: it creates an overdue heartbeat if there is none. It marks the heartbeat of an older release as that of a
-// peer that thaws pods, and keeps its time.
+// Arm requires renewals from now on: it creates an overdue heartbeat if there is none.
 func (d Dir) Arm() error {
-	text, found, err := d.read()
-	switch {
-	case err != nil:
+	if _, found, err := d.read(); err != nil || found {
 		return err
-	case !found:
-		return d.beat(never)
-	case !peerThaws(text):
-		return replace(d.heartbeat(), []byte("+"+text))
 	}
-	return nil
+	return d.beat(never)
+}
+
+// Unsigned reports whether the heartbeat is a number without a sign. Only a peer that never freezes pods writes that.
+func (d Dir) Unsigned() bool {
+	text, _, _ := d.read() // an unreadable heartbeat tells nothing
+	_, err := strconv.ParseUint(text, 10, 64)
+	return err == nil
 }
 
 // Renewed notes that the lease was renewed at that moment, which must carry a
@@ -69,16 +69,7 @@ func (d Dir) Extend(until time.Time) error {
 	if old, err := d.Overdue(Kept); err != nil || old {
 		return err
 	}
-	before, found, err := d.read()
-	now, noClock := boottime.Now()
-	if err := errors.Join(err, noClock); err != nil {
-		return err
-	}
-	text := heartbeatText(now + time.Until(until) - KillAfter)
-	if found && !peerThaws(before) { // this process vouches for a peer of an older release
-		text = bytes.TrimPrefix(text, []byte("+"))
-	}
-	return replace(d.heartbeat(), text)
+	return d.Renewed(until.Add(-KillAfter))
 }
 
 func (d Dir) beat(renewed time.Duration) error {
@@ -142,13 +133,6 @@ func (d Dir) SetFreezable(uid string, freezable bool) error {
 
 // IsFreezable reports whether the watchdog freezes a pod, instead of killing it.
 func (d Dir) IsFreezable(uid string) bool { return exists(d.freezable(uid)) }
-
-// AnySpared reports whether some pod is exempt or freezable, and so must not be killed when the lease expires.
-func (d Dir) AnySpared() bool {
-	exempt, _ := os.ReadDir(d.exemption("")) // each directory is created with its first marker
-	freezable, _ := os.ReadDir(d.freezable(""))
-	return len(exempt)+len(freezable) > 0
-}
 
 func setMarker(path string, set bool) error {
 	if !set {

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -146,25 +145,21 @@ func TestWatchdogFreezesUpToTheLimit(t *testing.T) {
 	})
 }
 
-// A peer of 0.3 writes its heartbeat without a sign, and never thaws.
-func TestWatchdogKillsForAnOlderPeer(t *testing.T) {
-	withEachFreezer(t, func(t *testing.T, w *writer) {
-		dog, overdue := w.watchdog()
-		dog.look(overdue)
-		written := w.expectFrozen("before the rollback")
-		w.must(replace(w.dir.heartbeat(), strconv.AppendInt(nil, int64(overdue), 10)), w.dir.Extend(time.Now().Add(KillAfter)))
-		dog.look(overdue - KillAfter)
-		w.expectKilled("after the rollback", written)
-
-		restarted := process(t, w.pod.Cgroups[0], "exec sleep 100")
-		dog.look(overdue + time.Minute)
-		poll(t, "a freezable pod is killed", func() bool { return over(restarted) })
-
-		before, _, err := w.dir.read()
-		w.must(err, w.dir.Arm())
-		after, _, err := w.dir.read()
-		if _, unreadable := strconv.ParseInt(after, 10, 64); errors.Join(err, unreadable) != nil || after != "+"+before {
-			t.Errorf("after the next upgrade the heartbeat %q is %q: %v", before, after, errors.Join(err, unreadable))
+// For 0.7: its watchdog kills a freezable pod if the heartbeat has no sign.
+func TestHeartbeatHasASign(t *testing.T) {
+	dir := Dir(t.TempDir())
+	heartbeat := Heartbeat{Dir: dir}
+	defer heartbeat.Close()
+	for i, write := range []func() error{
+		dir.Arm,
+		func() error { return heartbeat.Renewed(time.Now()) },
+		func() error { return dir.Renewed(time.Now()) },
+		func() error { return dir.Extend(time.Now().Add(time.Minute)) },
+	} {
+		failed := write()
+		text, _, err := dir.read()
+		if err := errors.Join(failed, err); err != nil || strings.IndexAny(text, "+-") != 0 || dir.Unsigned() {
+			t.Errorf("write %d: the heartbeat is %q: %v", i, text, err)
 		}
-	})
+	}
 }

@@ -4,7 +4,6 @@ package fence
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"slices"
 	"time"
@@ -58,9 +57,6 @@ func (w *Watchdog) look(now time.Duration) {
 		w.seen = w.seen.next(now, text, found)
 	}
 	w.endOverdueBackup(now)
-	if w.seen.armed && !peerThaws(w.seen.text) {
-		w.killAbandoned()
-	}
 	if !w.seen.overdue(now, w.KillAfter) {
 		if w.told != nil {
 			w.Logger.Info("the peer renews its lease again")
@@ -84,7 +80,7 @@ func (w *Watchdog) look(now time.Duration) {
 // freeze reports whether the pod is frozen or has no process. If not, the pod has to be killed.
 func (w *Watchdog) freeze(pod Pod) bool {
 	age, held := w.Dir.HeldFor(pod.UID, NodeLease)
-	if !w.Dir.IsFreezable(pod.UID) || !peerThaws(w.seen.text) || held && age >= w.FreezeLimit {
+	if !w.Dir.IsFreezable(pod.UID) || held && age >= w.FreezeLimit {
 		return false
 	}
 	if pids, err := pod.Processes(); err == nil && len(pids) == 0 {
@@ -107,17 +103,5 @@ func (w *Watchdog) kill(pod Pod) {
 	if (killed > 0 || err != nil) && !w.told[pod.UID] {
 		w.told[pod.UID] = true
 		w.Logger.Warn("pod killed because the peer stopped renewing its lease", "pod", pod.UID, "processes", killed, "error", err)
-	}
-}
-
-// killAbandoned kills the pods that were frozen before the peer was rolled back to a release that never thaws them. That peer restarts them.
-func (w *Watchdog) killAbandoned() {
-	for _, frozen := range w.Dir.Frozen() {
-		if frozen.Hold != NodeLease {
-			continue
-		}
-		pod, unlisted := w.Dir.Pod(frozen.UID)
-		err := errors.Join(unlisted, w.Dir.KillFrozen(pod, NodeLease))
-		w.Logger.Warn("frozen pod killed because the peer's release cannot thaw it", "pod", frozen.UID, "error", err)
 	}
 }

@@ -25,9 +25,6 @@ const (
 	maxFDs     = 16
 )
 
-// ErrTaskAPI is returned by Receive for a request in containerd's task API, which only peers before 0.3 send to a shim.
-var ErrTaskAPI = errors.New("request in containerd's task API")
-
 // Conn carries messages with file descriptors over a Unix stream socket. Descriptors are plain numbers, because wrapping one in an os.File
 // would wake the receiver for every write to a pipe that it only keeps open.
 type Conn struct{ *net.UnixConn }
@@ -116,10 +113,6 @@ func decode(from io.Reader, message any) error {
 	body := make([]byte, size)
 	if _, err := io.ReadFull(from, body); err != nil {
 		return err
-	}
-	// A ttrpc frame also begins with its length. Its stream ID comes next, and begins with a zero byte.
-	if bytes.HasPrefix(body, []byte{0}) && bytes.Contains(body, []byte("containerd.task.v3.Task")) {
-		return ErrTaskAPI
 	}
 	return json.Unmarshal(body, message)
 }

@@ -4,14 +4,14 @@ package shimapi
 
 import (
 	"bytes"
+	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"io"
 	"os"
 	"strings"
 	"testing"
 
-	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
-	"github.com/containerd/ttrpc"
 	"golang.org/x/sys/unix"
 )
 
@@ -62,25 +62,16 @@ func TestConnKeepsDescriptorsWithTheirMessage(t *testing.T) {
 	}
 }
 
-func TestConnRecognizesTheTaskAPI(t *testing.T) {
-	ends := pair(t)
-	client := ttrpc.NewClient(ends[0].UnixConn)
-	defer client.Close()
-	go func() {
-		_, _ = taskapi.NewTTRPCTaskClient(client).Connect(t.Context(), &taskapi.ConnectRequest{ID: "pod"})
-	}()
-	if _, err := ends[1].Receive(new(Request)); !errors.Is(err, ErrTaskAPI) {
-		t.Errorf("error %v", err)
-	}
-}
-
 func FuzzDecode(f *testing.F) {
 	f.Add([]byte("\x00\x00\x00\x0d{\"op\":\"wait\"}"))
-	f.Add([]byte("\x00\x00\x00\x20{\"id\":\"containerd.task.v3.Task\"}"))
 	f.Add([]byte("GET / HTTP/1.1\r\n\r\n"))
 	f.Fuzz(func(t *testing.T, frame []byte) {
-		if err := decode(bytes.NewReader(frame), new(Request)); errors.Is(err, ErrTaskAPI) && frame[headerSize] != 0 {
-			t.Errorf("%q counts as a ttrpc request", frame)
+		var request Request
+		if err := decode(bytes.NewReader(frame), &request); err != nil {
+			return
+		}
+		if body := frame[headerSize:][:binary.BigEndian.Uint32(frame)]; !json.Valid(body) {
+			t.Errorf("%q is read as %+v", frame, request)
 		}
 	})
 }

@@ -112,9 +112,6 @@ func (s *server) serve(conn shimapi.Conn) {
 	var request shimapi.Request
 	fds, err := conn.Receive(&request)
 	shimapi.CloseFDs(fds...)
-	if errors.Is(err, shimapi.ErrTaskAPI) {
-		s.yieldToOlderPeer()
-	}
 	if err != nil {
 		return
 	}

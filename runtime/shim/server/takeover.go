@@ -9,15 +9,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"os"
-	"path/filepath"
-	"slices"
 	"strings"
-	"sync"
 
 	"github.com/opencontainers/runtime-spec/specs-go"
-	"golang.org/x/sys/unix"
 
 	"shoal/internal/pidfd"
 	"shoal/runtime/containerd/shimapi"
@@ -98,26 +93,4 @@ func (s *server) stillCreated(t *task) bool {
 	var state specs.State
 	err := s.command(ctx, t, &out, "state", t.id)
 	return err != nil || json.Unmarshal(out.Bytes(), &state) != nil || state.Status != specs.StateRunning && state.Status != specs.StateStopped
-}
-
-// yieldToOlderPeer stops all containers and exits. After a rollback, a peer before 0.3 cannot see these containers and starts them again, and
-// they must not run twice.
-func (s *server) yieldToOlderPeer() {
-	slog.Warn("the node was rolled back to a release with one shim per pod; stopping this shim's containers")
-	s.mu.Lock()
-	tasks := slices.Collect(maps.Values(s.tasks))
-	s.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), commandLimit)
-	defer cancel()
-	var all sync.WaitGroup
-	for _, t := range tasks {
-		all.Go(func() {
-			if err := s.delete(ctx, t.id); err != nil {
-				slog.Error("could not delete a container", "container", t.id, "error", err)
-			}
-			_ = unix.Unmount(filepath.Join(t.Bundle, "rootfs"), unix.MNT_DETACH) // a pause container's is no mount
-		})
-	}
-	all.Wait()
-	s.exitIfTerminating(true)
 }
