@@ -267,13 +267,6 @@ func (c *Client) RenewsLease() {
 	}
 }
 
-// Forget makes the holder close everything. Call it before starting a binary that does not know the holder.
-func (c *Client) Forget() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.notify(message{Forget: true}, none)
-}
-
 // Close closes the connection and this process's duplicates of the held sockets, as exiting does. It is for a peer that stops while
 // its process goes on.
 func (c *Client) Close() {

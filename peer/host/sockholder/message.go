@@ -43,8 +43,6 @@ type message struct {
 	Ping    bool `json:"ping,omitempty"`
 	Pong    bool `json:"pong,omitempty"`
 	Vouched bool `json:"vouched,omitempty"`
-	// Forget asks the holder to close everything, because the next binary does not know the holder.
-	Forget bool `json:"forget,omitempty"`
 	// Yields is a port that a peer with another data directory needs. The holder closes it if its own peer is down and Network is
 	// the inode of its own network namespace. The response is End.
 	Yields  int    `json:"yields,omitempty"`

@@ -151,8 +151,6 @@ func (s *StandIn) handle(conn *net.UnixConn, m message, with descriptor) {
 		}
 		s.held[m.Holds] = socket{with, m.Address}
 		with = none // keeps the deferred call from closing it
-	case m.Forget:
-		s.forget()
 	case m.Names != nil:
 		s.servesDNS = *m.Names
 		if !s.servesDNS {

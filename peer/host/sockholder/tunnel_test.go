@@ -166,39 +166,31 @@ func TestTheTunnelGoesOn(t *testing.T) {
 	endStandIn()
 }
 
-// TestATunnelGoesWithItsPeer: the tunnel stops when its peer leaves, or is replaced by a binary that does not know the holder.
+// TestATunnelGoesWithItsPeer: the tunnel stops when its peer leaves.
 func TestATunnelGoesWithItsPeer(t *testing.T) {
-	for what, part := range map[string]func(client *Client, opened *tunnel.Tunnel) error{
-		"closed":    func(_ *Client, opened *tunnel.Tunnel) error { return opened.Close() },
-		"forgotten": func(client *Client, _ *tunnel.Tunnel) error { client.Forget(); return nil },
-	} {
-		dir := t.TempDir()
-		end := standIn(t, dir, time.Minute)
-		client := Connect(Socket(dir), quiet)
-		opened, err := tunnel.Open(t.Context(), tunnel.Config{Interface: "shltest-gone", StandIn: client, Outside: true, Logger: quiet})
-		if err != nil {
-			t.Fatal(err)
+	dir := t.TempDir()
+	end := standIn(t, dir, time.Minute)
+	defer end()
+	client := Connect(Socket(dir), quiet)
+	defer client.Close()
+	opened, err := tunnel.Open(t.Context(), tunnel.Config{Interface: "shltest-gone", StandIn: client, Outside: true, Logger: quiet})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if home := opened.Home(); home != tunnel.StandsIn {
+		t.Errorf("packets are carried by %s", home)
+	}
+	if err := opened.Close(); err != nil {
+		t.Error(err)
+	}
+	polling.Soon(t, "nobody carries packets", func(context.Context) error {
+		if _, err := os.Stat("/var/run/wireguard/shltest-gone.sock"); err == nil {
+			return errors.New("there is a control socket")
 		}
-		if home := opened.Home(); home != tunnel.StandsIn {
-			t.Errorf("packets are carried by %s", home)
-		}
-		if err := part(client, opened); err != nil {
-			t.Error(err)
-		}
-		polling.Soon(t, what+": nobody carries packets", func(context.Context) error {
-			if _, err := os.Stat("/var/run/wireguard/shltest-gone.sock"); err == nil {
-				return errors.New("there is a control socket")
-			}
-			return nil
-		})
-		if err := opened.Close(); what != "closed" && err != nil {
-			t.Error(err)
-		}
-		if _, err := net.InterfaceByName("shltest-gone"); err == nil {
-			t.Errorf("%s: the interface is there", what)
-		}
-		client.Close()
-		end()
+		return nil
+	})
+	if _, err := net.InterfaceByName("shltest-gone"); err == nil {
+		t.Error("the interface is there")
 	}
 }
 
