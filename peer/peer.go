@@ -135,7 +135,7 @@ func runLocked(ctx context.Context, cfg config.Config, socket net.Listener) erro
 	started := time.Now()
 	if !cfg.Machine.Simulated() {
 		if err := containerd.CheckHelpers(containerd.StateDir(cfg.DataDir)); err != nil {
-			return bootstrap.Final{Err: fmt.Errorf("%w. If no peer runs here any more, as after a package upgrade, just reboot the host", err)}
+			return bootstrap.Final{Err: fmt.Errorf("%w. If this version stays installed, as after a package upgrade, just reboot the host", err)}
 		}
 	}
 	api.LogTo(cfg.Logger)

@@ -32,28 +32,24 @@ const levelVariable = "SHOAL_HELPER_LEVEL="
 // CheckHelpers changes nothing, and may run beside the directory's peer. It ignores what it cannot read.
 func CheckHelpers(stateDir string) error {
 	var found []string
-	var layers map[string][]string
-	daemon, pid, args := findDaemon(stateDir)
-	if daemon != nil {
+	way := "this host needs a reboot: run `peer node reboot HOST` with the installed version, then upgrade again"
+	if fence.Dir(stateDir).Unsigned() {
+		// The last peer has started its helpers in its own systemd unit, and would do so again after a reboot.
+		found = helpersOf(stateDir)
+		way = fmt.Sprintf("this host's release is too old: upgrade to %s first, or install %s by hand and reboot", protocol.Oldest, protocol.Current)
+	} else if daemon, pid := findDaemon(stateDir); daemon != nil {
 		defer daemon.Close()
 		if !canFreeze(pid) {
 			found = append(found, describeProcess("peer-containerd", pid))
 		}
-		if i := slices.Index(args, "--root"); i >= 0 && i+1 < len(args) {
-			layers = WritableLayers(args[i+1])
-		}
-	}
-	if len(found) == 0 && fence.Dir(stateDir).Unsigned() { // that peer has started its helpers in its own systemd unit
-		found = helpersOf(stateDir)
 	}
 	l := &link{config: Config{StateDir: stateDir}}
-	found = append(found, l.oldPods(layers)...)
+	found = append(found, l.oldPods()...)
 	if len(found) == 0 {
 		return nil
 	}
 	// A peer that stages this binary shows only the first 200 characters, so the way forward comes first.
-	return fmt.Errorf("this host needs a reboot: run `peer node reboot HOST` with the installed version, then upgrade again; "+
-		"nothing was changed. An old release started %s", firstOf(found))
+	return fmt.Errorf("%s; nothing was changed. An old release started %s", way, firstOf(found))
 }
 
 // firstOf joins the first few names, and counts the others.
@@ -110,9 +106,8 @@ func helpersOf(stateDir string) (found []string) {
 	return found
 }
 
-// oldPods describes the pods that are too old. layers is the result of WritableLayers, or nil without the embedded daemon.
-func (l *link) oldPods(layers map[string][]string) (found []string) {
-	unmarked := l.unmarkedPods(layers)
+// oldPods describes the pods that are too old.
+func (l *link) oldPods() (found []string) {
 	entries, _ := os.ReadDir(l.sandboxDir(""))
 	for _, entry := range entries {
 		var stored struct {
@@ -125,41 +120,11 @@ func (l *link) oldPods(layers map[string][]string) (found []string) {
 			continue
 		}
 		// The engine cannot stop a shim that belongs to one pod, and cannot weigh a pod whose limits it does not know.
-		if listens(strings.TrimPrefix(stored.ShimAddress, "unix://")) || stored.Limits == nil || unmarked[stored.PodUID] {
+		if listens(strings.TrimPrefix(stored.ShimAddress, "unix://")) || stored.Limits == nil {
 			found = append(found, "the pod "+stored.Namespace+"/"+stored.Name)
 		}
 	}
 	return found
-}
-
-// unmarkedPods returns the UIDs of the pods that run without a marked layer. A full disk could not free their layers.
-func (l *link) unmarkedPods(layers map[string][]string) map[string]bool {
-	if layers == nil {
-		return nil
-	}
-	unmarked := map[string]bool{}
-	entries, _ := os.ReadDir(l.containerDir(""))
-	for _, entry := range entries {
-		var stored struct {
-			PodUID             string
-			Pause, LayerMarked bool
-			Level              protocol.Level
-		}
-		dir := l.containerDir(entry.Name())
-		if readJSON(filepath.Join(dir, recordFile), &stored) != nil || stored.Level != 0 || stored.LayerMarked || stored.Pause {
-			continue
-		}
-		// A peer that has marked an adopted layer has left the record as it was.
-		if len(layers[stored.PodUID]) == 0 && exists(filepath.Join(dir, startFile)) && !exists(filepath.Join(dir, exitFile)) {
-			unmarked[stored.PodUID] = true
-		}
-	}
-	return unmarked
-}
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
 }
 
 func listens(socket string) bool {

@@ -19,8 +19,13 @@ import (
 	"shoal/runtime/containerd"
 )
 
-// wantHelpers expects CheckHelpers to name exactly that, or to pass if it is empty.
+// wantHelpers expects CheckHelpers to name exactly that and to ask for a reboot, or to pass if want is empty.
 func wantHelpers(t *testing.T, stateDir, when, want string) {
+	t.Helper()
+	wantRefusal(t, stateDir, when, want, "`peer node reboot HOST`")
+}
+
+func wantRefusal(t *testing.T, stateDir, when, want, way string) {
 	t.Helper()
 	err := containerd.CheckHelpers(stateDir)
 	if want == "" && err == nil {
@@ -28,7 +33,7 @@ func wantHelpers(t *testing.T, stateDir, when, want string) {
 	}
 	shown := fmt.Sprintf("%.200s", "peer: "+fmt.Sprint(err)) // by the peer that stages the binary
 	if want == "" || !strings.HasSuffix(fmt.Sprint(err), " started "+want) ||
-		!strings.Contains(shown, "`peer node reboot HOST`") || !strings.Contains(shown, "nothing was changed") {
+		!strings.Contains(shown, way) || !strings.Contains(shown, "nothing was changed") {
 		t.Errorf("%s: %v; want %q", when, err, want)
 	}
 }
@@ -82,7 +87,7 @@ func TestHelpersInThePeersUnitAreRefused(t *testing.T) {
 	startHelper(t, "peer-gateway", "", filepath.Join(t.TempDir(), "gateway.sock")) // of another peer
 	wantHelpers(t, dir, "with a signed heartbeat", "")
 	check(t, os.WriteFile(heartbeat, []byte("123"), 0o600))
-	wantHelpers(t, dir, "with an unsigned heartbeat", fmt.Sprintf("peer-gateway (process %d)", pid))
+	wantRefusal(t, dir, "with an unsigned heartbeat", fmt.Sprintf("peer-gateway (process %d)", pid), "upgrade to "+protocol.Oldest.String()+" first")
 	stop()
 	wantHelpers(t, dir, "after its exit", "")
 }
@@ -136,15 +141,4 @@ func TestHelpersOldPodsAreRefused(t *testing.T) {
 
 	editRecord(t, sandbox, map[string]any{"Limits": nil})
 	wantHelpers(t, h.stateDir, "without limits", pod)
-	editRecord(t, sandbox, map[string]any{"Limits": struct{}{}})
-
-	layer := containerd.WritableLayers(h.daemonConfig().Root)[state.PodUID][0]
-	check(t, os.Remove(filepath.Join(filepath.Dir(layer), "shoal-pod")))
-	wantHelpers(t, h.stateDir, "with an unmarked layer", pod)
-	editRecord(t, container, map[string]any{"LayerMarked": true})
-	wantHelpers(t, h.stateDir, "with a layer that has no place for a mark", "")
-	editRecord(t, container, map[string]any{"LayerMarked": nil})
-	_, err = h.engine.Kill(t.Context(), state.ID)
-	check(t, err)
-	wantHelpers(t, h.stateDir, "after the container's exit", "")
 }

@@ -208,24 +208,24 @@ func pidFile(stateDir string) string { return filepath.Join(stateDir, "container
 
 func daemonSocket(stateDir string) string { return filepath.Join(stateDir, "containerd.sock") }
 
-// findDaemon returns the running daemon of a state directory, and its command line. The caller closes the process. The recorded process ID
+// findDaemon returns the running daemon of a state directory, or nil. The caller closes the process. The recorded process ID
 // alone proves nothing, since the kernel uses it again: the command line must name our socket.
-func findDaemon(stateDir string) (running *pidfd.Process, pid int, args []string) {
+func findDaemon(stateDir string) (running *pidfd.Process, pid int) {
 	data, err := os.ReadFile(pidFile(stateDir))
 	if err != nil {
-		return nil, 0, nil
+		return nil, 0
 	}
 	if pid, err = strconv.Atoi(string(bytes.TrimSpace(data))); err != nil {
-		return nil, 0, nil
+		return nil, 0
 	}
 	if running, err = pidfd.Open(pid); err != nil {
-		return nil, 0, nil
+		return nil, 0
 	}
-	if args = procStrings(pid, "cmdline"); !slices.Contains(args, daemonSocket(stateDir)) {
+	if !slices.Contains(procStrings(pid, "cmdline"), daemonSocket(stateDir)) {
 		_ = running.Close()
-		return nil, 0, nil
+		return nil, 0
 	}
-	return running, pid, args
+	return running, pid
 }
 
 // procStrings returns the command line or the environment of a process. The result is empty if the process has exited.
@@ -236,7 +236,7 @@ func procStrings(pid int, file string) []string {
 
 // adopt finds a daemon that an earlier peer started.
 func (d *Daemon) adopt() (process, bool) {
-	running, pid, _ := findDaemon(d.config.StateDir)
+	running, pid := findDaemon(d.config.StateDir)
 	if running == nil {
 		return process{}, false
 	}
