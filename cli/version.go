@@ -8,9 +8,9 @@ import (
 
 	"shoal/cli/client"
 	"shoal/cli/client/stdio"
-	"shoal/peer/health/crashlog"
 	"shoal/peer/maintenance/upgrade"
 	"shoal/runtime/containerd"
+	"shoal/runtime/containerd/fence"
 )
 
 // version is set by the linker: -X shoal/cli.version=…
@@ -52,8 +52,8 @@ func checkStaged(binary string, parent int) error {
 	if !strings.HasSuffix(binary, upgrade.Next) {
 		return nil
 	}
-	if stateDir, isPeer := crashlog.StateDirOf(parent); isPeer {
-		return containerd.CheckHelpers(stateDir)
+	if stateDir, isPeer := fence.DirOf(parent); isPeer {
+		return containerd.CheckHelpers(string(stateDir))
 	}
 	return nil
 }

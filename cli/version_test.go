@@ -6,15 +6,18 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	"shoal/runtime/containerd/fence"
 )
 
 func TestStagedBinaryRefusesOldPods(t *testing.T) {
 	stateDir := t.TempDir()
-	starts, err := os.Create(filepath.Join(stateDir, "starts")) // as a peer has it open
-	if err != nil {
+	heartbeat := fence.Heartbeat{Dir: fence.Dir(stateDir)} // this process acts as the peer
+	defer heartbeat.Close()
+	if err := heartbeat.Renewed(time.Now()); err != nil {
 		t.Fatal(err)
 	}
-	defer starts.Close()
 	if err := checkStaged("/usr/bin/peer.next", os.Getpid()); err != nil {
 		t.Errorf("without pods: %v", err)
 	}

@@ -15,7 +15,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"runtime/debug"
@@ -127,17 +126,6 @@ func Read(stateDir string) (r Report) {
 		}
 	}
 	return r
-}
-
-// StateDirOf returns the state directory of a running peer, which has its record open. It reports false for any other process.
-func StateDirOf(pid int) (string, bool) {
-	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid)) // the pattern is valid
-	for _, descriptor := range descriptors {
-		if file, err := os.Readlink(descriptor); err == nil && file == path(filepath.Dir(file)) {
-			return filepath.Dir(file), true
-		}
-	}
-	return "", false
 }
 
 // Printable bounds a report from an untrusted host, and removes the control characters that a terminal would act on.

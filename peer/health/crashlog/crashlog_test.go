@@ -67,16 +67,3 @@ func TestLastWords(t *testing.T) {
 	}
 	want(0, "")
 }
-
-func TestStateDirOfARunningPeer(t *testing.T) {
-	dir := t.TempDir()
-	if _, err := Begin(dir); err != nil {
-		t.Fatal(err)
-	}
-	if got, found := StateDirOf(os.Getpid()); !found || got != dir {
-		t.Errorf("%q, %v; want %s", got, found, dir)
-	}
-	if got, found := StateDirOf(os.Getppid()); found {
-		t.Errorf("a process that is no peer has %s", got)
-	}
-}

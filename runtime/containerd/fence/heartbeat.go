@@ -4,7 +4,10 @@ package fence
 
 import (
 	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -77,4 +80,18 @@ func (h *Heartbeat) Close() {
 		}
 		h.files[i] = nil
 	}
+}
+
+// DirOf returns the state directory of a running peer, which keeps its heartbeat open from its first renewal on. It reports false for any other
+// process.
+func DirOf(pid int) (Dir, bool) {
+	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid)) // the pattern is valid
+	for _, descriptor := range descriptors {
+		file, err := os.Readlink(descriptor)
+		// The name may have a suffix: the file may be the spare one, or deleted.
+		if dir := Dir(filepath.Dir(file)); err == nil && strings.HasPrefix(file, dir.heartbeat()) {
+			return dir, true
+		}
+	}
+	return "", false
 }
