@@ -257,7 +257,7 @@ func TestHelpAndVersion(t *testing.T) {
 	for line, want := range map[string]string{
 		"--help":        "join",
 		"join --help":   "--cluster-cidr",
-		"version":       "shoal dev (version 0.7, Kubernetes ",
+		"version":       "shoal dev (version 0.8, Kubernetes ",
 		"status --help": "--output",
 	} {
 		out, err := invoke(t, Parts{}, strings.Fields(line)...)
