@@ -35,7 +35,7 @@ func TestEmptyFlags(t *testing.T) {
 func TestSuggestedCommandsKeepTheStage(t *testing.T) {
 	t.Chdir(t.TempDir())
 	useCluster(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !r.URL.Query().Has("labelSelector") {
+		if query := r.URL.Query(); !query.Has("labelSelector") && !query.Has("clusterName") {
 			http.NotFound(w, r)
 			return
 		}

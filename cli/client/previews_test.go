@@ -83,6 +83,9 @@ func TestPreviewCommandsStayOutOfProduction(t *testing.T) {
 	var mu sync.Mutex
 	var paths []string
 	useCluster(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/version" { // the check of the level
+			return
+		}
 		mu.Lock()
 		defer mu.Unlock()
 		paths = append(paths, r.URL.Path)

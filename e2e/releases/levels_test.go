@@ -91,7 +91,7 @@ func TestWebUIUndoesWithoutALevel(t *testing.T) {
 	undo := releaseapi.UndoRequest{Release: "app"}
 	undo.Base = a.postAsWebUI(releaseapi.Undos, undo, true).Base
 	a.finish(a.postAsWebUI(releaseapi.Undos, undo, false).Release, releaseapi.Good)
-	a.want("configmaps/settings", "{.data.key}", "one")
+	a.want("configmaps/settings", "data:key", "one")
 }
 
 func TestWebUIDeploysVariablesWithoutALevel(t *testing.T) {

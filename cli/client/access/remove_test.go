@@ -28,6 +28,8 @@ func TestRemoveRevokesWhileBindingsCannotBeRead(t *testing.T) {
 		switch path.Base(r.URL.Path) {
 		case "selfsubjectaccessreviews", "selfsubjectreviews":
 			fmt.Fprint(w, `{"status": {"allowed": true, "userInfo": {"username": "owner"}}}`)
+		case "version": // it needs no shard
+			fmt.Fprint(w, "{}")
 		case pki.RevocationsName:
 			if body, _ := io.ReadAll(r.Body); bytes.Contains(body, []byte("anna")) {
 				revoked.Store(true)
@@ -53,6 +55,8 @@ func TestRemoveUnbindsWhileRevocationsCannotBeWritten(t *testing.T) {
 		switch {
 		case strings.Contains(r.URL.Path, "/selfsubject"):
 			fmt.Fprint(w, `{"status": {"allowed": true, "userInfo": {"username": "owner"}}}`)
+		case r.URL.Path == "/version": // it needs no shard
+			fmt.Fprint(w, "{}")
 		case r.URL.Path == "/api/v1/namespaces":
 			fmt.Fprint(w, `{"items": [{"metadata": {"name": "kube-system"}}, {"metadata": {"name": "shop"}}]}`)
 		case r.URL.Path == bindings:

@@ -20,8 +20,11 @@ func TestDownRefusesVolumesOfUnreadableFiles(t *testing.T) {
 		switch {
 		case r.Method != http.MethodGet:
 			t.Errorf("the command sent %s %s", r.Method, r.URL)
-		case r.URL.Query().Has("labelSelector"):
+		case r.URL.Query().Has("labelSelector"), r.URL.Query().Has("clusterName"):
 			_, _ = io.WriteString(w, "{}")
+		case strings.HasSuffix(r.URL.Path, "/releases/shop"):
+			w.WriteHeader(http.StatusNotFound)
+			_, _ = io.WriteString(w, `{"apiVersion": "v1", "kind": "Status", "status": "Failure", "code": 404, "details": {"name": "shop"}}`)
 		default:
 			http.NotFound(w, r)
 		}

@@ -21,6 +21,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/logapi"
+	"shoal/internal/rules/protocol"
 )
 
 // run executes `peer logs` against a server that has the pod default/live, and reports which path served it.
@@ -36,8 +37,10 @@ func run(t *testing.T, args string, search func(w http.ResponseWriter, namespace
 			}
 			search(w, strings.TrimSuffix(strings.TrimPrefix(strings.TrimPrefix(path, logapi.Prefix), "namespaces/"), logapi.Resource), q)
 		case strings.HasSuffix(path, "/default/pods/live"), strings.HasSuffix(path, "/deployments/live"), strings.HasSuffix(path, "/jobs/live"),
-			strings.HasSuffix(path, "/pods"):
+			strings.HasSuffix(path, "/pods"), r.URL.Query().Has("clusterName"):
 			fmt.Fprint(w, "{}")
+		case path == "/version" && strings.Contains(args, "old-peer"):
+			fmt.Fprint(w, `{"gitVersion": "v1.37.2"}`)
 		case strings.HasSuffix(path, "/jobs/failed"):
 			fmt.Fprint(w, `{"status": {"conditions": [{"type": "Failed", "status": "True"}]}, "spec": {"selector": {"matchLabels": {"a": "b"}}}}`)
 		default:
@@ -84,7 +87,7 @@ func TestDispatch(t *testing.T) {
 	}
 	for args, want := range map[string]string{
 		"live": "kubectl", "live main": "kubectl", "-f live --since 1h --tail 5 --timestamps": "kubectl", "deploy/live": "kubectl",
-		"job/live": "kubectl", "-l app=web": "kubectl", "svc/web": "kubectl", "gone --previous": "kubectl", "old-peer": "kubectl",
+		"job/live": "kubectl", "-l app=web": "kubectl", "svc/web": "kubectl", "gone --previous": "kubectl",
 
 		"":                       "shop/ [] 1000",
 		"web":                    "shop/ [web] 1000",
@@ -122,6 +125,15 @@ func TestDispatch(t *testing.T) {
 		if err == nil && out+searched != want || err != nil && (searched != "" || !strings.Contains(err.Error(), want)) {
 			t.Errorf("peer logs %s: %q, %v; want %q", args, out+searched, err, want)
 		}
+	}
+}
+
+func TestSearchRefusesAnOldPeer(t *testing.T) {
+	out, _, err := run(t, "-n shop --grep old-peer", func(w http.ResponseWriter, _ string, _ *logapi.Query) {
+		fmt.Fprintln(w, `{"line": {`+source+`"text": "old-peer"}}`+"\n"+`{"end": {}}`)
+	})
+	if want := protocol.RefuseApart(protocol.Current, 0); fmt.Sprint(err) != want.Error() || out != "" {
+		t.Errorf("got %q and %v, want %v", out, err, want)
 	}
 }
 
