@@ -38,7 +38,8 @@ func TestJoinFlagsReachThePeer(t *testing.T) {
 	got, err := joinWith(t, "10.0.0.1", "node-b:7000", "--token", "t", "--name", "n", "--advertise", "10.0.0.9",
 		"--listen", "10.0.0.9:7444", "--cluster-cidr", "10.1.0.0/16", "--service-cidr", "10.2.0.0/16",
 		"--containerd", "/run/containerd.sock", "--zone", "z", "--label", "a=1", "--label", "b=2", "--cgroup-parent", "lab/p1",
-		"--watch-history-bytes", "64MiB", "--watch-history-age", "1h", "--image-gc-high-threshold", "70", "--image-gc-low-threshold", "60", "--voters", "5",
+		"--watch-history-bytes", "64MiB", "--watch-history-age", "1h",
+		"--image-gc-high-threshold", "70", "--image-gc-low-threshold", "60", "--voters", "5",
 		"--registries", "/a:/b",
 		"--shutdown-grace-period", "2m", "--shutdown-grace-period-critical-pods", "30s")
 	if err != nil {
@@ -105,7 +106,8 @@ func TestJoinNeedsNoFlag(t *testing.T) {
 
 func TestJoinRefusesUselessHistories(t *testing.T) {
 	for _, args := range [][]string{
-		{"--watch-history-bytes", "3MiB"}, {"--watch-history-bytes", "-1"}, {"--watch-history-bytes", "many"}, {"--watch-history-bytes", "9999999999GiB"},
+		{"--watch-history-bytes", "3MiB"}, {"--watch-history-bytes", "-1"}, {"--watch-history-bytes", "many"},
+		{"--watch-history-bytes", "9999999999GiB"},
 		{"--watch-history-age", "30s"}, {"--watch-history-age", "long"},
 	} {
 		if _, err := joinWith(t, args...); err == nil || !strings.Contains(err.Error(), "history") {

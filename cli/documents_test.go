@@ -114,7 +114,8 @@ func isDeleted(mention []string) bool {
 	if len(mention) > 0 && mention[0] == "peer" {
 		return renamed.Check(mention[1:]) != nil
 	}
-	return len(mention) > 0 && slices.ContainsFunc(renamed.All(), func(name renamed.Name) bool { return strings.HasSuffix(name.Former, " "+mention[0]) })
+	return len(mention) > 0 &&
+		slices.ContainsFunc(renamed.All(), func(name renamed.Name) bool { return strings.HasSuffix(name.Former, " "+mention[0]) })
 }
 
 // isAddedKubectlFlag reports whether a mention begins with a flag that peer adds to one of kubectl's commands, or extends.

@@ -185,10 +185,12 @@ func (s *survival) restored(t *testing.T, c *cluster) {
 		t.Fatal(err)
 	}
 	wants(t, out, "restoring shard 0", "in 11 shards", "restored cluster", "peer join")
-	if out, err := first.Command(t.Context(), "backup", "check", "--passphrase-file", s.passphrase, s.locked); err != nil || !strings.Contains(out, "can be restored") {
+	if out, err := first.Command(t.Context(), "backup", "check", "--passphrase-file", s.passphrase, s.locked); err != nil ||
+		!strings.Contains(out, "can be restored") {
 		t.Errorf("a rehearsal with a passphrase: %v: %s", err, out)
 	}
-	if _, err := first.Command(t.Context(), "backup", "restore-cluster", "--this-host", "--node-name", first.Name, s.file); err == nil || !strings.Contains(err.Error(), "belongs to cluster") {
+	if _, err := first.Command(t.Context(), "backup", "restore-cluster", "--this-host", "--node-name", first.Name, s.file); err == nil ||
+		!strings.Contains(err.Error(), "belongs to cluster") {
 		t.Errorf("a second restore: %v", err)
 	}
 	if err := first.Boot(t.Context()); err != nil {

@@ -138,7 +138,8 @@ $just ldflags="-s -w -X shoal/cli.version=` + testedVersion + `" install`
 	take(t, m, tools.image, "/tmp/image.tar")
 	m.start(t, "peer join --name second --cgroup-parent "+m.peer.Cgroup)
 	m.does(t, "peer image import /tmp/image.tar && echo '"+patientPod+"' | peer apply -f - && peer wait --for=condition=Ready pod/web --timeout=60s")
-	wants(t, m.does(t, "yes | peer uninstall --allow data-loss"), "This deletes cluster", "/usr/local/bin/peer", "Go on?", "Nothing of Shoal is left on this host.")
+	wants(t, m.does(t, "yes | peer uninstall --allow data-loss"),
+		"This deletes cluster", "/usr/local/bin/peer", "Go on?", "Nothing of Shoal is left on this host.")
 	m.does(t, "rm /tmp/*")
 	m.clean(t)
 }

@@ -30,7 +30,8 @@ func isSince(commit, first string) bool {
 // builtReleases are the commits for each value of -build-releases. The release before the last one is built only to be refused.
 var builtReleases = map[string][]string{"last": {lastRelease}, "all": releases[len(releases)-2:]}
 
-var buildReleases = flag.String("build-releases", "", "last or all: build the released peers that tests run before the first test, instead of on demand")
+var buildReleases = flag.String("build-releases", "",
+	"last or all: build the released peers that tests run before the first test, instead of on demand")
 
 // peerOf returns the path of a released peer's binary.
 func peerOf(t *testing.T, commit string) string {

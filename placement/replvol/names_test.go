@@ -5,7 +5,9 @@ import "testing"
 // For 0.7: it reads minCopies and unwrapsKeys.
 func TestOfferSuitsTheLastRelease(t *testing.T) {
 	for want, offer := range map[string]Offer{
-		`{"room":7,"fileSystems":["ext4"],"freezes":true,"minCopies":true,"unwrapsKeys":true}`: {Room: 7, FileSystems: []string{"ext4"}, Freezes: true},
+		`{"room":7,"fileSystems":["ext4"],"freezes":true,"minCopies":true,"unwrapsKeys":true}`: {
+			Room: 7, FileSystems: []string{"ext4"}, Freezes: true,
+		},
 		`{"room":0,"lacks":"no FUSE"}`: {Lacks: "no FUSE"},
 	} {
 		if got := offer.String(); got != want {

@@ -48,7 +48,9 @@ func (c *RestoreCommand) Run(ctx context.Context, std stdio.Streams) error {
 		return errors.New("the hosts are missing: peer backup restore-cluster LOCATION HOST..., or use --this-host")
 	}
 	r := &run{
-		Command:        &Command{Hosts: c.Hosts, clusterFlags: c.clusterFlags, installFlags: c.installFlags, Consent: c.Consent, SSHFlags: c.SSHFlags},
+		Command: &Command{
+			Hosts: c.Hosts, clusterFlags: c.clusterFlags, installFlags: c.installFlags, Consent: c.Consent, SSHFlags: c.SSHFlags,
+		},
 		restoreOptions: restoreOptions{location: c.Location, keyFile: c.KeyFile, at: c.At}, std: std,
 	}
 	defer r.close()

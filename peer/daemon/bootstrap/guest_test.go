@@ -38,7 +38,8 @@ func refused(t *testing.T, err error, reason string) {
 func holdsOnlyItsOwnKeys(t *testing.T, dir string) {
 	t.Helper()
 	allowed := []string{
-		"identity.json", "guest.json", "peer.key", "wireguard.key", "machine.json", "incarnation", "peers.json", "used-token", "address.json", "level",
+		"identity.json", "guest.json", "peer.key", "wireguard.key", "machine.json", "incarnation", "peers.json", "used-token", "address.json",
+		"level",
 	}
 	check(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {

@@ -43,7 +43,8 @@ func TestCommandClientRefusesAnOldPeerUntilItIsUpgraded(t *testing.T) {
 	_, read := NewCommandClient(socket).Diagnose(t.Context())
 	written := NewCommandClient(socket).Set(t.Context(), "voters", "5", nil)
 	for _, err := range []error{read, written} {
-		if !errors.As(err, new(LevelError)) || !strings.Contains(err.Error(), "Upgrade the cluster to "+protocol.Oldest.String()) || writes.Load() > 0 {
+		if !errors.As(err, new(LevelError)) || !strings.Contains(err.Error(), "Upgrade the cluster to "+protocol.Oldest.String()) ||
+			writes.Load() > 0 {
 			t.Errorf("%v, after %d writes", err, writes.Load())
 		}
 	}
