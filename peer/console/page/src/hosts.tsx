@@ -11,9 +11,6 @@ import { bytes, cores, count, messageOf } from "./words";
 
 const page = 100;
 
-/** A peer of version 0.2 reports a cordon only in the state. */
-const cordoned = (host: Pick<Host, "state" | "cordoned">) => Boolean(host.cordoned || host.state?.includes("cordoned"));
-
 function Share({ what, room, unit }: { what: string; room?: Room; unit: (n: number) => string }) {
   return (
     <td class="share">
@@ -61,8 +58,8 @@ export function Nodes({ overview: { hosts, stale } }: { overview: Overview }) {
                 <a class="button" aria-label={`Pods on ${name}`} href={link(["pods"], { find: name })}>Pods</a>
                 {listed && !at && !stale && host.sign !== "away" && may("PATCH", `/api/v1/nodes/${name}`) && (
                   <>
-                    <button aria-label={`${cordoned(host) ? "Uncordon" : "Cordon"} ${name}`} onClick={() => setCordon(name, !cordoned(host))}>
-                      {cordoned(host) ? "Uncordon" : "Cordon"}
+                    <button aria-label={`${host.cordoned ? "Uncordon" : "Cordon"} ${name}`} onClick={() => setCordon(name, !host.cordoned)}>
+                      {host.cordoned ? "Uncordon" : "Cordon"}
                     </button>
                     <button aria-label={`Drain ${name}`} onClick={() => setQuestion(`drain ${name}`)}>Drain…</button>
                   </>
