@@ -3,7 +3,6 @@ package docs
 import (
 	"go/scanner"
 	"go/token"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path"
@@ -172,15 +171,14 @@ func TestLastReleaseIsNamedEverywhere(t *testing.T) {
 	commit := strings.TrimSuffix(last[1], " |") // before an empty cell
 	constant := "release" + strings.ReplaceAll(version, ".", "")
 	for file, pattern := range map[string]string{
-		"CHANGELOG.md":                     `\n## ` + regexp.QuoteMeta(version) + `\n+Commit ` + commit,
-		"e2e/upgrade_old_versions_test.go": `(?s)` + constant + ` += "` + commit + `.*lastRelease += ` + constant + `\n`,
-		"e2e/machines/install.go":          `const release = "` + commit,
+		"CHANGELOG.md":                      `\n## ` + regexp.QuoteMeta(version) + `\n+Commit ` + commit,
+		"e2e/upgrade_old_versions_test.go":  `(?s)` + constant + ` += "` + commit + `.*lastRelease += ` + constant + `\n`,
+		"e2e/machines/install.go":           `const release = "` + commit,
+		"hack/test/record-corpus.sh":        `\[` + regexp.QuoteMeta(version) + `\]=` + commit,
+		"cli/client/compose/corpus_test.go": `"` + regexp.QuoteMeta(version) + `/edit"\}`,
 	} {
 		if !regexp.MustCompile(pattern).MatchString(readFile(t, file)) {
 			t.Errorf("%s does not name %s as the last release, %s", file, commit, version)
 		}
-	}
-	if _, err := fs.Stat(repository, "e2e/testdata/backups/"+commit); err != nil {
-		t.Errorf("there is no backup of %s: %v", version, err)
 	}
 }

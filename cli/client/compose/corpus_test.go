@@ -24,7 +24,7 @@ import (
 const corpusDir = "testdata/corpus"
 
 // releasedConversions are those that hack/test/record-corpus.sh stores.
-var releasedConversions = []string{"0.5/admin", "0.5/edit", "0.6/admin", "0.6/edit"}
+var releasedConversions = []string{"0.5/admin", "0.5/edit", "0.6/admin", "0.6/edit", "0.7/admin", "0.7/edit"}
 
 // stored has the objects of a release with the API's defaults, by "KIND/NAME".
 type stored map[string]runtime.Object

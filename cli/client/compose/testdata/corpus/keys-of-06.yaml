@@ -1,6 +1,6 @@
 # The keys that version 0.6 added.
 x-corpus:
-  deployedBy: [0.6/admin, 0.6/edit]
+  deployedBy: [0.6/admin, 0.6/edit, 0.7/admin, 0.7/edit]
   cluster: {nodes: [{name: a, architecture: amd64}]}
 x-shoal: {cluster: production, refuse_older_commit: true}
 services:

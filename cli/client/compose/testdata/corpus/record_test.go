@@ -10,7 +10,7 @@ import (
 	"shoal/cli/client/compose"
 )
 
-// TestRecord adds the results of the converter of $RELEASE to the files in $CORPUS. hack/test/record-corpus.sh runs it.
+// TestRecord replaces the results of the converter of $RELEASE in the files in $CORPUS. hack/test/record-corpus.sh runs it.
 //
 // A line has the conversions that gave an object, a space, and the object.
 func TestRecord(t *testing.T) {
@@ -21,7 +21,7 @@ func TestRecord(t *testing.T) {
 		if err != nil && !os.IsNotExist(err) {
 			t.Fatal(err)
 		}
-		lines := slices.Collect(strings.Lines(string(earlier)))
+		lines := without(os.Getenv("RELEASE"), string(earlier))
 		for _, role := range []string{"admin", "edit"} {
 			conversion := os.Getenv("RELEASE") + "/" + role
 			if project.DeployedBy != nil && !slices.Contains(*project.DeployedBy, conversion) {
@@ -48,4 +48,16 @@ func TestRecord(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+// without returns the lines of a file without the conversions of a release.
+func without(release, text string) (lines []string) {
+	for line := range strings.Lines(text) {
+		list, object, _ := strings.Cut(line, " ")
+		others := slices.DeleteFunc(strings.Split(list, ","), func(conversion string) bool { return strings.HasPrefix(conversion, release+"/") })
+		if len(others) > 0 {
+			lines = append(lines, strings.Join(others, ",")+" "+object)
+		}
+	}
+	return lines
 }

@@ -1,6 +1,6 @@
 # A conversion that knows the cluster refuses each of these services while it is new.
 x-corpus:
-  deployedBy: [0.5/edit, 0.6/edit]
+  deployedBy: [0.5/edit, 0.6/edit, 0.7/edit]
   cluster:
     nodes: [{name: a, architecture: arm64}, {name: edge, architecture: arm64, guest: true}]
     runtimeClasses: []
