@@ -156,7 +156,6 @@ func learn(t *testing.T, peer string, into map[string]command, path ...string) {
 	}
 	c := command{takes: map[string]bool{}}
 	usage, rest, _ := strings.Cut(string(out), "\n\n")
-	c.isGroup = strings.Contains(usage, "<command>")
 	usage = strings.Replace(usage, "<command>", "", 1)
 	for _, argument := range helpArgument.FindAllStringSubmatch(usage, -1) {
 		if argument[1] == "" {
@@ -192,6 +191,7 @@ func learn(t *testing.T, peer string, into map[string]command, path ...string) {
 		case section == "Kubernetes": // kubectl's verbs are what they are
 			into[below[1]] = command{}
 		case section == "Commands:" || len(path) == 0 && section != "Flags:": // the top-level commands are in groups
+			c.isGroup = true
 			learn(t, peer, into, strings.Fields(below[1])...)
 		}
 	}
