@@ -162,8 +162,8 @@ func (h *recordedHost) fillVolumes(t *testing.T, files map[string]string) {
 	const oneReplica = `parameters: {copies: "1",`
 	fill("plain", replicatedClass("single", oneReplica+"}")+replicatedClaim("plain", "single", "16Mi", "")+holder("plain", ""), fillVolume)
 	h.kubectl(t, "-n", "old", "create", "secret", "generic", "key", "--from-literal=passphrase=first")
-	fill("vault", strings.Replace(encryptedClass, "parameters: {", oneReplica, 1)+replicatedClaim("vault", "encrypted", "16Mi", "")+holder("vault", ""),
-		"seq 3000 >/data/numbers") // little, because it does not compress
+	vault := strings.Replace(encryptedClass, "parameters: {", oneReplica, 1) + replicatedClaim("vault", "encrypted", "16Mi", "")
+	fill("vault", vault+holder("vault", ""), "seq 3000 >/data/numbers") // little, because it does not compress
 }
 
 // deployProject returns the files of the project's database.

@@ -137,7 +137,8 @@ func (h *recordedHost) inWorkload(t *testing.T, workload, script string) (out st
 		}
 		for _, pod := range pods.Items {
 			if strings.HasPrefix(pod.Name, name) && ready(&pod) && pod.DeletionTimestamp == nil {
-				out, err = h.try(ctx, "", tools.kubectl, "exec", "-n", namespace, pod.Name, "-c", pod.Spec.Containers[0].Name, "--", "sh", "-ec", script)
+				container := pod.Spec.Containers[0].Name
+				out, err = h.try(ctx, "", tools.kubectl, "exec", "-n", namespace, pod.Name, "-c", container, "--", "sh", "-ec", script)
 				return err
 			}
 		}

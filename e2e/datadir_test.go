@@ -24,7 +24,7 @@ import (
 	"shoal/sim/lab"
 )
 
-var writeDataDirs = flag.Bool("write-datadirs", false, "let TestDataDirectoriesOfReleases build each release that has no recording in testdata, and write one")
+var writeDataDirs = flag.Bool("write-datadirs", false, "let TestDataDirectoriesOfReleases build each release that has no recording, and write one")
 
 // TestEveryReleaseIsRecorded needs no lab, so every run notices a release whose stored data is not tested.
 func TestEveryReleaseIsRecorded(t *testing.T) {
