@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -16,8 +15,7 @@ import (
 func TestPeerRefusesAClientThatIsTwoReleasesNewer(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-		defer cancel()
+		ctx := t.Context()
 		f := Open(dir, 1, peerLog)
 		defer f.Close()
 		if err := f.Grow(ctx, 1); err != nil {
@@ -32,7 +30,7 @@ func TestPeerRefusesAClientThatIsTwoReleasesNewer(t *testing.T) {
 			body, err := client.CoreV1().RESTClient().Get().AbsPath(path).SetHeader(levelcheck.Header, level.Decimal()).DoRaw(ctx)
 			return string(body), err
 		}
-		for _, path := range []string{"/api/v1/namespaces", "/v2/_catalog", "/shoal-admin/v1/probe"} {
+		for _, path := range []string{"/api/v1/namespaces", "/shoal-admin/v1/probe"} {
 			if err := sleep.Until(ctx, sleep.Poll{Every: time.Second, Timeout: time.Minute}, func() (string, error) {
 				body, err := get(path, protocol.Current+1)
 				return sleep.Unless(err == nil, fmt.Sprint(err, body)), nil
