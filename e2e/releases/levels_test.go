@@ -43,7 +43,7 @@ func configMapOf(value string) string {
 func TestClientIsRefusedUntilItIsWithinOneRelease(t *testing.T) {
 	a := newApp(t)
 	a.up(configMapOf("one"))
-	a.up(configMapOf("two"))
+	deployed := a.up(configMapOf("two"))
 	request, undo := a.request(configMapOf("three")), releaseapi.UndoRequest{Release: "app"}
 	plan := apitest.Must(a.Plan(t.Context(), "app", request))(t)
 	undoPlan := apitest.Must(a.PlanUndo(t.Context(), undo))(t)
@@ -58,7 +58,7 @@ func TestClientIsRefusedUntilItIsWithinOneRelease(t *testing.T) {
 		_, err = client.CommitUndo(t.Context(), undo, undoPlan)
 		a.wantError(err, want)
 	}
-	if latest := apitest.Must(a.Get(t.Context(), "app", 0))(t); latest.Revision != 2 {
+	if latest := apitest.Must(a.Get(t.Context(), "app", 0))(t); latest.Revision != deployed.Revision {
 		t.Errorf("a refused client has committed revision %d", latest.Revision)
 	}
 
