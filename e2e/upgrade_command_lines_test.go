@@ -141,7 +141,7 @@ type command struct {
 }
 
 var (
-	helpFlag     = regexp.MustCompile(`^ +(?:(-\w), +)?--(\[no-\])?([\w-]+)(=?)`)
+	helpFlag     = regexp.MustCompile(`^ {2,6}(?:(-\w), +)?--(\[no-\])?([\w-]+)(=?)`) // a wrapped description is indented further
 	helpVariable = regexp.MustCompile(`\$SHOAL_\w+`)
 	helpCommand  = regexp.MustCompile(`^  ([a-z][a-z-]*(?: [a-z][a-z-]*)*)(?:  |$)`)
 	helpArgument = regexp.MustCompile(`(\[?)<[\w-]+>( \.\.\.)?`)
