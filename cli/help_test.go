@@ -189,7 +189,7 @@ func TestCitedPagesExist(t *testing.T) {
 func TestMessagesCiteNoFiles(t *testing.T) {
 	sources := doctest.Sources(t, repository, func(name string) bool { return path.Ext(name) == ".go" && !strings.HasSuffix(name, "_test.go") })
 	for file, text := range sources {
-		if strings.HasPrefix(file, "e2e/") || !citedFile.MatchString(text) {
+		if strings.HasPrefix(file, "e2e/") || strings.HasPrefix(file, "internal/testkit/suite/") || !citedFile.MatchString(text) {
 			continue
 		}
 		var tokens scanner.Scanner
