@@ -100,7 +100,8 @@ func editRecord(t *testing.T, path string, fields map[string]any) (level any) {
 	check(t, errors.Join(err, json.Unmarshal(text, &record)))
 	level = record["Level"]
 	for name, value := range fields {
-		if record[name] = value; value == nil {
+		record[name] = value
+		if value == nil {
 			delete(record, name)
 		}
 	}
