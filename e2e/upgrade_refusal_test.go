@@ -21,7 +21,7 @@ import (
 )
 
 // refusedRelease is the newest release that today's peer refuses.
-const refusedRelease = release06
+var refusedRelease = releases[len(releases)-2]
 
 // waysForward is the part of each refusal that these tests follow.
 var waysForward = fmt.Sprintf("Upgrade to %s first. Or stop all peers, install %s, and reboot the hosts", protocol.Oldest, protocol.Current)
