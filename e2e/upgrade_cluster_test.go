@@ -39,6 +39,8 @@ func (u *upgrade) roll(t *testing.T) {
 		`command: [sh, -ec, "while true; do echo line >>/data/file; sync /data/file; sleep 0.05; done"], volumeMounts:`, 1))
 	writer := identities([]corev1.Pod{*u.podIs(t, ns, "writer", "ready", ready)})
 	u.volumeIs(t, ns+"/writer", "Healthy")
+	_, err := u.Peers[0].Command(t.Context(), "upgrade", brokenPeer(t, `"copy of a volume"`, `"another format"`))
+	wants(t, fmt.Sprint(err), "it is too old", "copy of a volume", "nothing was changed")
 
 	u.rollBroken(t, testedVersion)
 	u.rollOut(t, newerPeer(t), newerVersion)
@@ -77,11 +79,13 @@ func (u *upgrade) rollOut(t *testing.T, binary, version string) {
 	awaitStatus(t, u.Peers[0], "the newer version runs everywhere", versions(version))
 }
 
-// brokenPeer is a binary that describes itself as the peer under test does, and does not start.
-func brokenPeer(t *testing.T) string {
+// brokenPeer is a binary that describes itself as the peer under test does, and does not start. edits are pairs of old and new text in
+// that description.
+func brokenPeer(t *testing.T, edits ...string) string {
 	var about bytes.Buffer
 	must(t, json.Compact(&about, must1(exec.CommandContext(t.Context(), tools.peer, "version", "-o", "json").Output())(t)))
-	program := read(t, filepath.Join(filepath.Dir(tools.peer), "e2e")) + "\n" + strings.ReplaceAll(about.String(), testedVersion, "broken")
+	edited := strings.NewReplacer(append(edits, testedVersion, "broken")...).Replace(about.String())
+	program := read(t, filepath.Join(filepath.Dir(tools.peer), "e2e")) + "\n" + edited
 	path := filepath.Join(t.TempDir(), "peer")
 	must(t, os.WriteFile(path, []byte(program), 0o755))
 	return path
