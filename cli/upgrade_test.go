@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 
+	"shoal/cli/client/stdio"
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/protocol"
 	"shoal/peer/maintenance/upgrade"
@@ -142,6 +143,22 @@ func TestUpgradeReportsAnInterruption(t *testing.T) {
 	})
 }
 
+func TestUpgradePlanNamesTheReleaseAndAPause(t *testing.T) {
+	r := &rollingUpgrade{programs: []upgrade.Program{{Version: "0123abc", Digest: "new", Level: protocol.Current}}}
+	cluster := upgrade.Cluster{
+		Hosts:  []upgrade.Host{{ID: "a", Name: "a", Alive: true, Running: &adminapi.Running{Digest: "old"}}},
+		Shards: []upgrade.Shard{{Leader: "a", Voters: []string{"a"}}},
+	}
+	var out strings.Builder
+	if err := r.printPlan(cluster, nil, stdio.Streams{Out: &out}); err != nil {
+		t.Fatal(err)
+	}
+	want := "restarts as 0123abc (" + protocol.Current.String() + "); it is the only voter of 1 shards, so the API pauses"
+	if !strings.Contains(out.String(), want) {
+		t.Errorf("the plan lacks %q:\n%s", want, &out)
+	}
+}
+
 func TestUpgradeRefusesOldMembers(t *testing.T) {
 	const old = "5825ebf"
 	for name, test := range map[string]struct {
@@ -153,7 +170,7 @@ func TestUpgradeRefusesOldMembers(t *testing.T) {
 		"a peer that is down": {func(c *slowCluster) error {
 			c.peers[1].Version, c.peers[1].State = old, "not seen"
 			return nil
-		}, "Nothing was changed. If b is down for good, remove it: `peer delete node b`"},
+		}, "has the steps. If b is down for good, remove it: `peer delete node b`"},
 		"a build between releases": {func(c *slowCluster) error {
 			c.peers[1].Version = "0123abc"
 			return c.api.Tracker().Add(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "b", Annotations: map[string]string{annotations.Peer: "b"}}})

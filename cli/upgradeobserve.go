@@ -83,6 +83,10 @@ func (r *rollingUpgrade) refuseOld(ctx context.Context, status *adminapi.Status)
 		newest = r.programs[i].Level
 	}
 	err := levels.RefuseBeside(newest)
+	if err == nil {
+		return nil
+	}
+	err = fmt.Errorf("%w. `peer help upgrades skip-a-release` has the steps", err)
 	for _, peer := range members {
 		if peer.State != "alive" && levels[peer.Name]+1 < newest {
 			return fmt.Errorf("%w. If %s is down for good, remove it: `peer delete node %[2]s`", err, peer.Name)

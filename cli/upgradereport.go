@@ -14,7 +14,10 @@ func (r *rollingUpgrade) printPlan(cluster upgrade.Cluster, guests []upgrade.Ste
 	for _, step := range r.steps(cluster) {
 		what := r.describe(step)
 		if step.Act == upgrade.Replace {
-			what = "restarts as " + step.Program.Version
+			what = restartsAs(step.Program)
+			if shards := cluster.Pauses(step.Host.ID); len(shards) > 0 {
+				what += fmt.Sprintf("; it is the only voter of %d shards, so the API pauses meanwhile", len(shards))
+			}
 			if why := cluster.Hold(step.Host.ID); why != "" {
 				what += ", but now it would wait: " + why
 			}
@@ -24,11 +27,19 @@ func (r *rollingUpgrade) printPlan(cluster upgrade.Cluster, guests []upgrade.Ste
 	for _, step := range guests {
 		what := r.describe(step)
 		if step.Act == upgrade.Replace {
-			what = "restarts as " + step.Program.Version + ", after the full peers"
+			what = restartsAs(step.Program) + ", after the full peers"
 		}
 		table.Row(step.Host.Name+" (guest)", stdio.Plain(step.Host.Version), stdio.Plain(what))
 	}
 	return table.Print(std.Out)
+}
+
+// restartsAs names the release beside the version, which is a commit. The release of a binary for another architecture is unknown.
+func restartsAs(next upgrade.Program) string {
+	if next.Level == 0 {
+		return "restarts as " + next.Version
+	}
+	return fmt.Sprintf("restarts as %s (%s)", next.Version, next.Level)
 }
 
 // describe returns the reason why a step changes nothing on its host.

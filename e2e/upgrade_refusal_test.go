@@ -133,6 +133,11 @@ func TestOldReleaseIsRefused(t *testing.T) {
 		{"an old host does not join", func(t *testing.T) {
 			refusesJoin(t, old, "install "+protocol.Current.String()+" on this host")
 		}},
+		{"an old binary does not install itself", func(t *testing.T) {
+			_, err := commandOf(t.Context(), old, c.Peers[0], "upgrade")
+			wants(t, fmt.Sprint(err), "did not accept the binary", "runs only beside "+protocol.Oldest.String())
+			awaitStatus(t, c.Peers[0], "all peers run today's version", versions(testedVersion))
+		}},
 		{"old members that return are cut off until they are upgraded", func(t *testing.T) {
 			for _, host := range []*lab.Peer{c.Peers[2], guest} {
 				c.returnsAsOld(t, host, old)
