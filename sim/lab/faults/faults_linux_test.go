@@ -179,7 +179,7 @@ func TestPowerCutsEmptyTmpfs(t *testing.T) {
 	secrets, shm := filepath.Join(peer.Dir, "secrets"), filepath.Join(containerd.StateDir(peer.Dir), "shm")
 	for name, cut := range map[string]func(*lab.Peer) error{"Cut": l.Cut, "Reset": l.Reset} {
 		for _, dir := range []string{secrets, shm} {
-			if err := errors.Join(os.MkdirAll(dir, 0o700), syscall.Mount(filepath.Base(dir), dir, "tmpfs", 0, "")); err != nil {
+			if err := errors.Join(os.MkdirAll(dir, 0o711), syscall.Mount(filepath.Base(dir), dir, "tmpfs", 0, "")); err != nil {
 				t.Fatal(err)
 			}
 		}
