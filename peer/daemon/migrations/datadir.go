@@ -11,7 +11,7 @@ import (
 	"shoal/peer/host/datadir"
 )
 
-// directoryStep only adds files, so that the last release still starts after a rollback. It finds out by itself whether it is needed.
+// directoryStep only adds files, so that the last release still starts after a rollback. It checks whether it is needed.
 type directoryStep struct {
 	// what completes "cannot …".
 	what string
