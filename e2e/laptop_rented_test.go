@@ -224,7 +224,8 @@ func (r *rented) uninstall(t *testing.T) {
 		if rules := h.ruleset(t); !slices.Equal(rules, r.rules[h.name]) {
 			t.Errorf("the rules of %s have changed:\n%s", h.name, diff.Diff(r.rules[h.name], rules))
 		}
-		const left = "grep -rli shoal /etc; find /etc /sys/fs/cgroup -iname '*shoal*'; pgrep -a '^peer'; true"
+		// newSSHHost has written scheduled.conf.
+		const left = "grep -rli --exclude=scheduled.conf shoal /etc; find /etc /sys/fs/cgroup -iname '*shoal*'; pgrep -a '^peer'; true"
 		if out := h.does(t, left); out != "" {
 			t.Errorf("left on %s:\n%s", h.name, out)
 		}
