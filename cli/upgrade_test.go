@@ -170,7 +170,7 @@ func TestUpgradeRefusesOldMembers(t *testing.T) {
 		"a peer that is down": {func(c *slowCluster) error {
 			c.peers[1].Version, c.peers[1].State = old, "not seen"
 			return nil
-		}, "has the steps. If b is down for good, remove it: `peer delete node b`"},
+		}, "has the steps. If b is down for good, keep its disk and run `peer delete node b`"},
 		"a build between releases": {func(c *slowCluster) error {
 			c.peers[1].Version = "0123abc"
 			return c.api.Tracker().Add(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "b", Annotations: map[string]string{annotations.Peer: "b"}}})

@@ -89,7 +89,7 @@ func (r *rollingUpgrade) refuseOld(ctx context.Context, status *adminapi.Status)
 	err = fmt.Errorf("%w. `peer help upgrades skip-a-release` has the steps", err)
 	for _, peer := range members {
 		if peer.State != "alive" && levels[peer.Name]+1 < newest {
-			return fmt.Errorf("%w. If %s is down for good, remove it: `peer delete node %[2]s`", err, peer.Name)
+			return fmt.Errorf("%w. If %s is down for good, keep its disk and run `peer delete node %[2]s`", err, peer.Name)
 		}
 	}
 	return err
