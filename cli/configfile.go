@@ -14,6 +14,7 @@ import (
 
 	"shoal/internal/renamed"
 	"shoal/internal/textfile"
+	"shoal/internal/warning"
 )
 
 // configFile is a flag that names a file with values for the other flags. The command line takes precedence over the file.
@@ -40,7 +41,7 @@ func (configFile) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
 			return fmt.Errorf("%s, line %d: there is no flag --%s", path, entry.line, key)
 		}
 		if name != key {
-			fmt.Fprintf(ctx.Stderr, "Warning: %s, line %d: rename the key %s to %s\n", path, entry.line, key, name)
+			fmt.Fprintln(ctx.Stderr, warning.Ignored.Sentencef("%s, line %d: rename the key %s to %s", path, entry.line, key, name))
 		}
 		if _, twice := values[name]; twice {
 			return fmt.Errorf("%s, line %d: %s is given twice", path, entry.line, name)

@@ -19,6 +19,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/order"
+	"shoal/internal/warning"
 	"shoal/peer/host/datadir"
 	"shoal/peer/pki"
 	"shoal/peer/pki/issued"
@@ -91,7 +92,7 @@ func (k *kubeconfigCommand) Run(ctx context.Context, root *grammar, std stdio.St
 		return err
 	}
 	if err := record(ctx, root, user, now); err != nil {
-		fmt.Fprintf(std.Err, "Warning: the certificate is valid, but `peer access list` will not show it: %v\n", err)
+		fmt.Fprintln(std.Err, warning.Incomplete.Sentencef("the certificate is valid, but `peer access list` will not show it: %v", err))
 	}
 	return nil
 }

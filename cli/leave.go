@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/adminapi"
 	"shoal/placement/departure"
 )
@@ -47,8 +48,8 @@ func (l leaveCommand) plan(ctx context.Context, peer *adminapi.Client, out io.Wr
 	if l.losesData() {
 		verdict = verdict.Accept(departure.LocalClaim)
 	}
-	for _, warning := range verdict.With(departure.Warn) {
-		fmt.Fprintln(out, "warning:", warning.Message)
+	for _, finding := range verdict.With(departure.Warn) {
+		warning.Relayed.Printf(out, "%s", finding.Message)
 	}
 	switch err := verdict.Err(); {
 	case err == nil:

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/adminapi"
 )
 
@@ -54,7 +55,7 @@ func printEmptyPlan(out io.Writer, plan *adminapi.EmptyPlan) {
 		fmt.Fprintf(out, "  %s (%s)\n", volume.Claim, volume.Name)
 	}
 	if slices.Contains(plan.Namespaces, metav1.NamespaceSystem) {
-		fmt.Fprintln(out, "Warning: kube-system holds the list of revoked users, whose certificates become valid again. It also holds join tokens,\n"+
-			"the authentication settings, and the credentials for backups and notifications.")
+		fmt.Fprintln(out, warning.Accepted.Sentencef("kube-system holds the list of revoked users, whose certificates become valid again. It also "+
+			"holds join tokens,\nthe authentication settings, and the credentials for backups and notifications."))
 	}
 }

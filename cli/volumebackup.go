@@ -18,6 +18,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/bytesize"
+	"shoal/internal/warning"
 	"shoal/peer/backup/catalog"
 	"shoal/peer/backup/recovery"
 	"shoal/peer/backup/target"
@@ -122,7 +123,7 @@ func (*grammar) ListVolumeBackups(ctx context.Context, c client.VolumeListing, s
 		return unreadable[len(unreadable)-1] // probably the key is wrong
 	}
 	for _, err := range unreadable {
-		fmt.Fprintln(std.Err, "warning: "+stdio.Plain(err.Error()))
+		warning.Incomplete.Printf(std.Err, "%s", stdio.Plain(err.Error()))
 	}
 	listed := listVersions(c.VolumeListFlags, versions)
 	switch {

@@ -20,6 +20,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/setup"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/adminapi"
 )
 
@@ -59,8 +60,8 @@ func WarnOfOtherCluster(source *connect.Source, advice string) {
 		return
 	}
 	if server := otherCluster(source); server != "" {
-		source.Warn(stdio.Plain(fmt.Sprintf("this command acts on the cluster of this node (%s), and not on %s of $KUBECONFIG%s", source.DataDir,
-			server, advice)))
+		source.Warn(stdio.Plain(warning.Surprise.Textf("this command acts on the cluster of this node (%s), and not on %s of $KUBECONFIG%s",
+			source.DataDir, server, advice)))
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/internal/atomicfile"
 	"shoal/internal/spelling"
+	"shoal/internal/warning"
 	"shoal/peer/wire/adminapi"
 )
 
@@ -124,8 +125,8 @@ func (b *backupCreateCommand) write(ctx context.Context, peer *adminapi.Client, 
 	}
 	fmt.Fprintf(std.Out, "%s: %s\nThe file has no volumes and no images: only backups to the `backup-to` location do.\n", name, summary)
 	if passphrase == "" {
-		fmt.Fprintln(std.Err, "Warning: the file is not encrypted. It holds every Secret and the cluster's keys, so anyone who reads it "+
-			"controls the cluster. Use --passphrase-file to encrypt it.")
+		fmt.Fprintln(std.Err, warning.Exposure.Sentencef("the file is not encrypted. It holds every Secret and the cluster's keys, so anyone who "+
+			"reads it controls the cluster. Use --passphrase-file to encrypt it."))
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/atomicfile"
+	"shoal/internal/warning"
 	"shoal/peer/backup/backupkey"
 	"shoal/peer/backup/catalog"
 	"shoal/peer/backup/target"
@@ -78,7 +79,7 @@ func backupHead(s *adminapi.BackupStatus) string {
 		head += problems.BackupUntidy.Say(stdio.Plain(s.State.Untidy)) + "\n"
 	}
 	if s.Warning != "" {
-		head += "Warning: " + stdio.Plain(s.Warning) + "\n"
+		head += warning.Relayed.Sentencef("%s\n", stdio.Plain(s.Warning))
 	}
 	return head
 }

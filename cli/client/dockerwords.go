@@ -10,6 +10,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"shoal/cli/client/composecmd"
+	"shoal/internal/warning"
 )
 
 // Tags of the grammar of `peer compose`; package composecmd explains them.
@@ -97,7 +98,7 @@ func nameMeaningless(command *kong.Context, warnings io.Writer) (err error) {
 			return fmt.Sprintf("--%s has no meaning here: %s", step.Flag.Name, strings.ReplaceAll(step.Flag.Tag.Get(tag), "'", "`"))
 		}
 		if step.Flag.Tag.Has(tagIgnored) {
-			fmt.Fprintln(warnings, "warning:", text(tagIgnored))
+			warning.Ignored.Printf(warnings, "%s", text(tagIgnored))
 		}
 		if step.Flag.Tag.Has(tagRefused) {
 			err = errors.Join(err, errors.New(text(tagRefused)+"; nothing was changed"))

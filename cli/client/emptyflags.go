@@ -9,6 +9,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"shoal/cli/client/compose/load"
+	"shoal/internal/warning"
 )
 
 // targetFlags select the cluster or the project that a command acts on.
@@ -38,7 +39,7 @@ func checkEmptyFlags(command *kong.Context, warnings io.Writer) error {
 		if destroys {
 			return fmt.Errorf("--%s is empty, perhaps from an unset variable: leave it out to use its default; nothing was changed", step.Flag.Name)
 		}
-		fmt.Fprintf(warnings, "warning: --%s is empty, perhaps from an unset variable, so its default applies\n", step.Flag.Name)
+		warning.Surprise.Printf(warnings, "--%s is empty, perhaps from an unset variable, so its default applies", step.Flag.Name)
 	}
 	return nil
 }

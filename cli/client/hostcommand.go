@@ -18,6 +18,7 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/internal/manual"
 	"shoal/internal/renamed"
+	"shoal/internal/warning"
 )
 
 // nodeChoice says on which node the client runs a command of a node's binary.
@@ -159,7 +160,8 @@ func WriteKubeconfig(std stdio.Streams, file string, text []byte) error {
 		return fmt.Errorf("write the kubeconfig: %w", err)
 	}
 	if format := strings.ToLower(file); format == "json" || format == "yaml" {
-		fmt.Fprintf(std.Err, "Warning: -o names a file, not a format. The credentials are now in the file ./%s; omit -o to print them.\n", file)
+		fmt.Fprintln(std.Err,
+			warning.Surprise.Sentencef("-o names a file, not a format. The credentials are now in the file ./%s; omit -o to print them.", file))
 	}
 	return os.Chmod(file, 0o600) // an existing file keeps its mode otherwise
 }

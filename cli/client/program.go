@@ -17,6 +17,7 @@ import (
 	"shoal/cli/client/up"
 	"shoal/internal/moment"
 	"shoal/internal/renamed"
+	"shoal/internal/warning"
 	"shoal/peer/wire/setting"
 )
 
@@ -83,9 +84,9 @@ func (p *Program) Run(ctx context.Context, args []string, std stdio.Streams) err
 	command.BindTo(root, (*Root)(nil))
 	source := root.Source(command)
 	var warned sync.Map // a command may connect several times
-	source.Warn = func(warning string) {
-		if _, repeated := warned.LoadOrStore(warning, true); !repeated {
-			fmt.Fprintln(std.Err, "Warning: "+warning)
+	source.Warn = func(text string) {
+		if _, repeated := warned.LoadOrStore(text, true); !repeated {
+			fmt.Fprintln(std.Err, warning.Relayed.Sentencef("%s", text))
 		}
 	}
 	return stageOf(command).InError(command.Run(append([]any{p, root, source, std}, p.Bindings...)...))

@@ -16,6 +16,7 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/cli/client/tarballs"
 	"shoal/internal/bytesize"
+	"shoal/internal/warning"
 	"shoal/peer/wire/adminapi"
 	"shoal/peer/wire/backupplan"
 	"shoal/placement/replvol"
@@ -98,7 +99,7 @@ func (c *volumeListCommand) list(ctx context.Context, source *connect.Source, st
 	}
 	local, err := peer.VolumeData().ListLocal(ctx)
 	if err != nil && c.Type == "" { // as without a shard
-		fmt.Fprintln(std.Err, "Warning: local volumes are not listed:", stdio.Plain(err.Error()))
+		fmt.Fprintln(std.Err, warning.Incomplete.Sentencef("local volumes are not listed: %s", stdio.Plain(err.Error())))
 		return all, nil
 	}
 	return append(all, local...), err

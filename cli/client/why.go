@@ -19,6 +19,7 @@ import (
 	"shoal/cli/client/up"
 	"shoal/internal/logapi"
 	"shoal/internal/moment"
+	"shoal/internal/warning"
 	"shoal/peer/diagnose/answer"
 )
 
@@ -179,7 +180,7 @@ func (c *whyCommand) namespaces(ctx context.Context, a *connect.Cluster, std std
 	case c.Stage != "" || c.Namespace != "" || err == nil && location.Namespace == a.Namespace:
 		return []string{location.Namespace}, err
 	case errors.Is(err, up.ErrAmbiguous):
-		fmt.Fprintf(std.Err, "warning: looking in namespace %s of context %s, which has a copy of the project, and not in namespace %s\n",
+		warning.Surprise.Printf(std.Err, "looking in namespace %s of context %s, which has a copy of the project, and not in namespace %s",
 			a.Namespace, a.Context, location.Namespace)
 	case err == nil:
 		return []string{location.Namespace, a.Namespace}, nil

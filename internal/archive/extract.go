@@ -13,6 +13,7 @@ import (
 	"slices"
 
 	"shoal/internal/sparse"
+	"shoal/internal/warning"
 )
 
 // System does what depends on the operating system and on the caller's privileges. Names are relative to the root.
@@ -89,7 +90,7 @@ func (x *extractor) extract(entries Entries) (totals Totals, err error) {
 		}
 	}
 	if names := slices.Sorted(maps.Keys(x.skipped)); len(names) > 0 {
-		totals.Warning = fmt.Sprintf("special files, such as devices, were skipped: %d, such as %.40q", len(names), names[0])
+		totals.Warning = warning.Inherent.Textf("special files, such as devices, were skipped: %d, such as %.40q", len(names), names[0])
 	}
 	deepestFirst := func(a, b string) int { return cmp.Compare(depth(b), depth(a)) }
 	for _, name := range slices.SortedFunc(maps.Keys(x.directories), deepestFirst) {

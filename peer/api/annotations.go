@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apiserver/pkg/admission"
-	"k8s.io/apiserver/pkg/warning"
+	apiwarning "k8s.io/apiserver/pkg/warning"
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
 	"k8s.io/kubernetes/pkg/apis/apps"
 	"k8s.io/kubernetes/pkg/apis/batch"
@@ -20,6 +20,7 @@ import (
 	"shoal/internal/rules/reload"
 	"shoal/internal/rules/rollout"
 	"shoal/internal/spelling"
+	"shoal/internal/warning"
 	"shoal/peer/network/gateway/compile"
 )
 
@@ -76,7 +77,7 @@ func (annotationWarnings) Validate(ctx context.Context, a admission.Attributes, 
 		checks = []func(runtime.Object) error{reload.Check}
 	case *core.PersistentVolumeClaim:
 		if _, err := annotations.ParseBackup(o.Annotations); err != nil {
-			warning.AddWarning(ctx, "", err.Error())
+			apiwarning.AddWarning(ctx, "", warning.Failed.Textf("%v", err))
 		}
 		return nil
 	default:
@@ -89,7 +90,7 @@ func (annotationWarnings) Validate(ctx context.Context, a admission.Attributes, 
 	for _, check := range checks {
 		if err := check(object); err != nil {
 			for line := range strings.SplitSeq(err.Error(), "\n") {
-				warning.AddWarning(ctx, "", line)
+				apiwarning.AddWarning(ctx, "", warning.Failed.Textf("%s", line))
 			}
 		}
 	}
@@ -107,7 +108,7 @@ func warnOfSpelling(ctx context.Context, all map[string]string) {
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		if name, ours := strings.CutPrefix(key, "shoal.io/"); ours {
 			if meant := spelling.Nearest(name, userAnnotations); meant != "" && meant != name {
-				warning.AddWarning(ctx, "", key+" is unknown and has no effect: did you mean shoal.io/"+meant+"?")
+				apiwarning.AddWarning(ctx, "", warning.Ignored.Textf("%s is unknown and has no effect: did you mean shoal.io/%s?", key, meant))
 			}
 		}
 	}

@@ -2,13 +2,14 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/apiserver/pkg/admission"
-	"k8s.io/apiserver/pkg/warning"
+	apiwarning "k8s.io/apiserver/pkg/warning"
 	"k8s.io/kubernetes/pkg/apis/core"
+
+	"shoal/internal/warning"
 )
 
 // externalAddressesName is the name of the admission plugin.
@@ -41,8 +42,9 @@ func (e *externalAddresses) Validate(ctx context.Context, a admission.Attributes
 		} {
 			for _, one := range ranges {
 				if one.Contains(address) {
-					warning.AddWarning(ctx, "", fmt.Sprintf("%s: %s is in the cluster's own CIDR %s for %s, so it is not routed to this Service",
-						field.NewPath("spec", "externalIPs").Index(i), text, one, what))
+					apiwarning.AddWarning(ctx, "",
+						warning.Unavailable.Textf("%s: %s is in the cluster's own CIDR %s for %s, so it is not routed to this Service",
+							field.NewPath("spec", "externalIPs").Index(i), text, one, what))
 				}
 			}
 		}

@@ -7,11 +7,12 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apiserver/pkg/admission"
-	"k8s.io/apiserver/pkg/warning"
+	apiwarning "k8s.io/apiserver/pkg/warning"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/kubernetes/pkg/apis/storage"
 
 	"shoal/internal/rules/longhorn"
+	"shoal/internal/warning"
 )
 
 // longhornClassesName is the name of the admission plugin.
@@ -62,7 +63,7 @@ func (l *longhornClasses) Admit(ctx context.Context, a admission.Attributes, _ a
 		return admission.NewForbidden(a, err)
 	}
 	for _, text := range warnings {
-		warning.AddWarning(ctx, "", "StorageClass "+class.Name+": "+text)
+		apiwarning.AddWarning(ctx, "", warning.Relayed.Textf("StorageClass %s: %s", class.Name, text))
 	}
 	return nil
 }

@@ -2,16 +2,16 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/authentication/user"
-	"k8s.io/apiserver/pkg/warning"
+	apiwarning "k8s.io/apiserver/pkg/warning"
 	"k8s.io/kubernetes/pkg/apis/core"
 
 	"shoal/internal/rules/deadlines"
+	"shoal/internal/warning"
 )
 
 // nodeDataName is the admission plugin's name.
@@ -38,17 +38,17 @@ func (n nodeData) Validate(ctx context.Context, a admission.Attributes, _ admiss
 	case isUpdate && (isOutOfService(node) || !isOutOfService(updated)):
 		return nil
 	case isUpdate:
-		warning.AddWarning(ctx, "", fmt.Sprintf("the host of node %s may still run its pods: make sure that it is off. Once the node is "+
-			"unreachable, singleton pods are replaced after %s, and pinned pods at once", node.Name, deadlines.Replace))
+		apiwarning.AddWarning(ctx, "", warning.Inherent.Textf("the host of node %s may still run its pods: make sure that it is off. Once the node "+
+			"is unreachable, singleton pods are replaced after %s, and pinned pods at once", node.Name, deadlines.Replace))
 	case isReachable(node):
-		warning.AddWarning(ctx, "", fmt.Sprintf("the host of node %s may still run its pods: singleton pods are replaced after %s, "+
+		apiwarning.AddWarning(ctx, "", warning.Inherent.Textf("the host of node %s may still run its pods: singleton pods are replaced after %s, "+
 			"and a running peer re-creates the Node", node.Name, deadlines.Removed))
 	}
 	if n.warnings == nil {
 		return nil
 	}
 	for _, line := range n.warnings(ctx, node.Name) {
-		warning.AddWarning(ctx, "", line)
+		apiwarning.AddWarning(ctx, "", line)
 	}
 	return nil
 }

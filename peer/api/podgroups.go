@@ -14,12 +14,13 @@ import (
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/registry/rest"
 	serverstorage "k8s.io/apiserver/pkg/server/storage"
-	"k8s.io/apiserver/pkg/warning"
+	apiwarning "k8s.io/apiserver/pkg/warning"
 	"k8s.io/kubernetes/pkg/apis/batch"
 	"k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/kubernetes/pkg/apis/scheduling"
 	"k8s.io/kubernetes/pkg/controlplane"
 
+	"shoal/internal/warning"
 	"shoal/placement"
 )
 
@@ -63,7 +64,8 @@ func (*podGroups) Admit(ctx context.Context, a admission.Attributes, _ admission
 		}
 	case *batch.Job:
 		if o.Spec.Scheduling != nil { // only a warning, because deployed manifests may have such Jobs
-			warning.AddWarning(ctx, "", "spec.scheduling is dropped; create a PodGroup and name it in spec.template.spec.schedulingGroup")
+			apiwarning.AddWarning(ctx, "",
+				warning.WrongResult.Textf("spec.scheduling is dropped; create a PodGroup and name it in spec.template.spec.schedulingGroup"))
 		}
 		return nil
 	default:

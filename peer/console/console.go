@@ -29,6 +29,7 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"shoal/consensus"
+	"shoal/internal/warning"
 	"shoal/mesh/gateway/traffic"
 	"shoal/peer/console/sso"
 	"shoal/peer/diagnose"
@@ -137,7 +138,7 @@ var parts = map[string]func(*question) (any, error){
 // ServeHTTP serves the API group.
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if stale := c.Cluster.Stale(); stale != nil { // kubectl prints it
-		w.Header().Add("Warning", fmt.Sprintf("299 - %q", stale.Message))
+		w.Header().Add("Warning", fmt.Sprintf("299 - %q", warning.Failed.Textf("%s", stale.Message)))
 	}
 	answer, err := c.answer(r)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"shoal/consensus"
 	"shoal/internal/rules/nodehealth"
 	"shoal/internal/sleep"
+	"shoal/internal/warning"
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"
 	"shoal/peer/pki"
@@ -87,8 +88,8 @@ func (s Service) judgeDeparture(ctx context.Context, peer pki.PeerRecord, kind d
 	}
 	hostData{Service: s, serving: serving, host: peer, kind: kind, cluster: &cluster}.read(ctx)
 	verdict := departure.Check(cluster, peer.PeerID, kind)
-	for _, warning := range s.dnsWarnings(ctx, peer.Name, kind) {
-		verdict.Findings = append(verdict.Findings, departure.Finding{Reason: departure.DNSRecord, Severity: departure.Warn, Message: warning})
+	for _, text := range s.dnsWarnings(ctx, peer.Name, kind) {
+		verdict.Findings = append(verdict.Findings, departure.Finding{Reason: departure.DNSRecord, Severity: departure.Warn, Message: text})
 	}
 	verdict.Findings = append(verdict.Findings, s.withdrawalNote(ctx, serving, peer.Name, kind)...)
 	return verdict, ctx.Err()
@@ -225,10 +226,10 @@ func (s Service) NodeDeletionWarnings(ctx context.Context, node string) (warning
 	data := hostData{Service: s, serving: serving, host: peer, kind: departure.Leave, cluster: &cluster}
 	if err := errors.Join(data.readReplicas(ctx), data.readLocalVolumes(ctx)); err != nil {
 		reason, _, _ := strings.Cut(err.Error(), "\n")
-		warnings = append(warnings, fmt.Sprintf("it is not known whether volumes have their data only on %s: %s", node, reason))
+		warnings = append(warnings, warning.Incomplete.Textf("it is not known whether volumes have their data only on %s: %s", node, reason))
 	}
 	for _, f := range departure.Check(cluster, self.ID, departure.Leave).About(departure.LocalClaim, departure.LastReplica).With(departure.Refuse) {
-		warnings = append(warnings, f.Message)
+		warnings = append(warnings, warning.LostData.Textf("%s", f.Message))
 	}
 	return append(warnings, s.dnsWarnings(ctx, node, departure.Leave)...)
 }

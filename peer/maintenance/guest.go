@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/consensus"
+	"shoal/internal/warning"
 	"shoal/peer/health/problems"
 	"shoal/peer/host/datadir"
 	"shoal/peer/state/records"
@@ -76,8 +77,8 @@ func (g GuestDeparture) checkLocalVolumes(ctx context.Context, progress func(str
 	if err := verdict.Err(); err != nil {
 		return refusal(verdict, err)
 	}
-	for _, warning := range verdict.With(departure.Warn) {
-		progress("warning: " + warning.Message)
+	for _, finding := range verdict.With(departure.Warn) {
+		progress(warning.Relayed.Linef("%s", finding.Message))
 	}
 	return nil
 }

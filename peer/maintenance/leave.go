@@ -11,6 +11,7 @@ import (
 
 	"shoal/internal/bytesize"
 	"shoal/internal/sleep"
+	"shoal/internal/warning"
 	"shoal/peer/health/problems"
 	"shoal/peer/host/datadir"
 	"shoal/peer/pki"
@@ -211,7 +212,7 @@ func (d Departure) remove(ctx context.Context, progress func(string)) error {
 	d.Process.Leave()
 	err := records.Retry(ctx, d.Log, "remove this peer", func(ctx context.Context) error { return d.Records.RemovePeer(ctx, d.Self.ID, d.Self.Name) })
 	if err != nil {
-		progress(fmt.Sprintf("warning: the cluster has not confirmed the removal; if `peer status` still lists %s later, run: peer revoke %[1]s",
+		progress(warning.Incomplete.Linef("the cluster has not confirmed the removal; if `peer status` still lists %s later, run: peer revoke %[1]s",
 			d.Self.Name))
 	}
 	if err := d.Members.Leave(ctx); err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"shoal/internal/rules/visitors"
 	"shoal/internal/sleep"
+	"shoal/internal/warning"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
 	"shoal/peer/wire/adminapi"
@@ -147,8 +148,8 @@ func (r *removal) run(ctx context.Context, progress func(string), work func(cont
 	if err != nil {
 		return refusal(verdict, err)
 	}
-	for _, warning := range verdict.With(departure.Warn) {
-		progress("warning: " + warning.Message)
+	for _, finding := range verdict.With(departure.Warn) {
+		progress(warning.Relayed.Linef("%s", finding.Message))
 	}
 	defer func() {
 		if err == nil {

@@ -2,7 +2,6 @@ package maintenance
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"shoal/internal/rules/guest"
 	"shoal/internal/rules/visitors"
 	"shoal/internal/sleep"
+	"shoal/internal/warning"
 	"shoal/peer/state/records"
 	"shoal/peer/wire/setting"
 	"shoal/placement/departure"
@@ -59,7 +59,7 @@ func (s Service) withdrawalNote(ctx context.Context, serving *Serving, node stri
 	if wait <= 0 {
 		return nil
 	}
-	message := fmt.Sprintf("%s first stops getting new visitors, and serves those who still come for %s", node, wait.Round(time.Second))
+	message := warning.Cost.Textf("%s first stops getting new visitors, and serves those who still come for %s", node, wait.Round(time.Second))
 	return []departure.Finding{{Reason: departure.Visitors, Severity: departure.Warn, Message: message}}
 }
 

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"shoal/internal/warning"
 )
 
 func (d *check) checkReplicas() {
@@ -13,7 +15,7 @@ func (d *check) checkReplicas() {
 		case d.kind == Reboot && r.Expected:
 			d.add(LastReplica, Wait, r.Claim, last+" (%s)", d.self.Name, r.Claim, r.Health)
 		case d.kind == Reboot:
-			d.add(LastReplica, Warn, r.Claim, last+", which is unavailable until the host is back", d.self.Name, r.Claim)
+			d.warn(warning.Downtime, LastReplica, r.Claim, last+", which is unavailable until the host is back", d.self.Name, r.Claim)
 		case d.kind == Leave && d.self.Down:
 			d.add(LastReplica, Refuse, r.Claim, last+": keep its disk, and start the host if you can", d.self.Name, r.Claim)
 		case d.kind == Leave && !r.Movable:
@@ -28,9 +30,10 @@ func (d *check) checkLocalVolumes() {
 		switch {
 		case d.kind == Restart, d.kind == Reboot && v.Released:
 		case d.kind == Reboot:
-			d.add(LocalClaim, Warn, v.Claim, only+", so its pods pause until the host is back", v.Claim, d.self.Name)
+			d.warn(warning.Downtime, LocalClaim, v.Claim, only+", so its pods pause until the host is back", v.Claim, d.self.Name)
 		case v.Released:
-			d.add(KeptVolume, Warn, v.Claim, "volume %s of the deleted claim %s is only on %s, and is not moved", v.Name, v.Claim, d.self.Name)
+			d.warn(warning.Surprise, KeptVolume, v.Claim, "volume %s of the deleted claim %s is only on %s, and is not moved", v.Name, v.Claim,
+				d.self.Name)
 		case d.self.Down && v.BackedUp.IsZero():
 			d.add(LocalClaim, Refuse, v.Claim, only+" (keep its disk: the cluster knows of no backup of that data)", v.Claim, d.self.Name)
 		case d.self.Down:
@@ -68,7 +71,7 @@ func (d *check) checkBudgets() {
 		case d.kind != Leave && b.Shortage != "":
 			d.add(Budget, Wait, b.Name, "%s", b.Shortage)
 		case d.kind == Leave && b.Exhausted:
-			d.add(Budget, Warn, b.Name, "disruption budget %s allows no disruption now, so the drain may have to wait", b.Name)
+			d.warn(warning.Cost, Budget, b.Name, "disruption budget %s allows no disruption now, so the drain may have to wait", b.Name)
 		}
 	}
 }
@@ -76,10 +79,10 @@ func (d *check) checkBudgets() {
 // checkUnknown fails closed, except where no finding of that reason would be an obstacle.
 func (d *check) checkUnknown() {
 	for _, reason := range slices.Sorted(maps.Keys(d.Unknown)) {
-		severity := Wait
 		if d.kind == Leave && reason == Budget {
-			severity = Warn
+			d.warn(warning.Incomplete, reason, "", "%s", d.Unknown[reason])
+		} else {
+			d.add(reason, Wait, "", "%s", d.Unknown[reason])
 		}
-		d.add(reason, severity, "", "%s", d.Unknown[reason])
 	}
 }

@@ -3,6 +3,8 @@ package departure
 import (
 	"slices"
 	"strings"
+
+	"shoal/internal/warning"
 )
 
 // Dependence says that quorum depends on the only live peer that can relay between the peers behind NAT.
@@ -86,7 +88,7 @@ func (d *check) checkRelay() {
 		return
 	}
 	if dependence, found := d.RelayDependence(); found {
-		d.add(ControlPlanePause, Warn, "", "%s is the only relay between %s, which are behind NAT: until it is back, there is no quorum, "+
-			"and singleton pods may be frozen", relay.Name, strings.Join(dependence.Peers, ", "))
+		d.warn(warning.Downtime, ControlPlanePause, "", "%s is the only relay between %s, which are behind NAT: until it is back, there is no "+
+			"quorum, and singleton pods may be frozen", relay.Name, strings.Join(dependence.Peers, ", "))
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"shoal/internal/warning"
 )
 
 // Reason is what a finding is about.
@@ -86,4 +88,8 @@ func (v Verdict) Err() error {
 
 func (d *check) add(reason Reason, severity Severity, subject, format string, args ...any) {
 	d.verdict.Findings = append(d.verdict.Findings, Finding{reason, severity, subject, fmt.Sprintf(format, args...)})
+}
+
+func (d *check) warn(class warning.Class, reason Reason, subject, format string, args ...any) {
+	d.add(reason, Warn, subject, "%s", class.Textf(format, args...))
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"shoal/internal/warning"
 )
 
 // checkVotes names only the first of the shards that have the same obstacle.
@@ -30,10 +32,10 @@ func (d *check) checkVotes() {
 		}
 	}
 	if d.kind == Leave && slices.ContainsFunc(d.Shards, d.losesFifthVoter) {
-		d.add(FaultTolerance, Warn, "", "without %s the shards have four voters, which tolerate one failure instead of two", d.self.Name)
+		d.warn(warning.Downtime, FaultTolerance, "", "without %s the shards have four voters, which tolerate one failure instead of two", d.self.Name)
 	}
 	if d.kind != Leave && slices.ContainsFunc(d.Shards, func(s Shard) bool { return slices.Equal(s.Voters, []string{d.self.ID}) }) {
-		d.add(ControlPlanePause, Warn, "", "%s has the only vote: the API accepts no changes until it is back", d.self.Name)
+		d.warn(warning.Downtime, ControlPlanePause, "", "%s has the only vote: the API accepts no changes until it is back", d.self.Name)
 	}
 }
 

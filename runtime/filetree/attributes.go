@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/internal/diskspace"
+	"shoal/internal/warning"
 )
 
 // Attribute is an extended attribute.
@@ -34,7 +35,7 @@ func (u *Unstored) Warning() string {
 	if u.count == 0 {
 		return ""
 	}
-	return fmt.Sprintf("extended attributes that this file system cannot store were skipped: %d, such as %s", u.count, u.first)
+	return warning.Inherent.Textf("extended attributes that this file system cannot store were skipped: %d, such as %s", u.count, u.first)
 }
 
 // SetAttributes gives an entry of the directory with the descriptor dir its extended attributes. Those that the file system cannot store are

@@ -24,6 +24,7 @@ import (
 	"shoal/internal/rules/preview"
 	"shoal/internal/sleep"
 	"shoal/internal/spelling"
+	"shoal/internal/warning"
 	"shoal/peer/pki"
 	"shoal/peer/wire/releaseapi"
 )
@@ -214,8 +215,8 @@ func (c *addCommand) Run(ctx context.Context, source *connect.Source, std stdio.
 	if err := file.save(ctx, s, std.Out); err != nil {
 		return err
 	}
-	for _, warning := range c.warnings(d) {
-		fmt.Fprintln(std.Err, "Warning: "+stdio.Plain(warning))
+	for _, text := range c.warnings(d) {
+		fmt.Fprintln(std.Err, warning.Relayed.Sentencef("%s", stdio.Plain(text)))
 	}
 	return nil
 }
@@ -293,13 +294,13 @@ func (c *addCommand) bind(ctx context.Context, s *session, d *Directory, namespa
 // warnings name the ways in which the user gets more than the command says. d is from before the change.
 func (c *addCommand) warnings(d *Directory) (warnings []string) {
 	if until := d.validUntil(c.Name, ""); !until.IsZero() {
-		warnings = append(warnings, fmt.Sprintf("earlier kubeconfigs of %s have this role too, until %s. If one was lost, "+
+		warnings = append(warnings, warning.Exposure.Textf("earlier kubeconfigs of %s have this role too, until %s. If one was lost, "+
 			"run `peer access remove %s` and add the user again", c.Name, until.UTC().Format(time.DateOnly), connect.Quote(c.Name)))
 	}
 	for _, b := range d.bindingsOf(rbacv1.UserKind, c.Name) {
 		applies := b.Namespace == "" || slices.Contains(c.Namespaces, b.Namespace)
 		if applies && !c.replaces(b) && b.role() != c.mainRole() && b.role() != previewRole {
-			warnings = append(warnings, fmt.Sprintf("%s keeps the role %s, by %s", c.Name, b.role(), b))
+			warnings = append(warnings, warning.Surprise.Textf("%s keeps the role %s, by %s", c.Name, b.role(), b))
 		}
 	}
 	if !roles[c.mainRole()].runsPods {
@@ -308,8 +309,8 @@ func (c *addCommand) warnings(d *Directory) (warnings []string) {
 	elsewhere := func(b binding) bool { return !slices.Contains(c.Namespaces, b.Namespace) }
 	for _, namespace := range c.scopes() {
 		if accounts := d.accountsIn(namespace, elsewhere); len(accounts) > 0 {
-			warnings = append(warnings, fmt.Sprintf("%s can act as the service accounts %s, which have roles outside %s", c.Name, abridged(accounts),
-				namespace))
+			warnings = append(warnings, warning.Exposure.Textf("%s can act as the service accounts %s, which have roles outside %s", c.Name,
+				abridged(accounts), namespace))
 		}
 	}
 	return warnings

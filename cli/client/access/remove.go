@@ -20,6 +20,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -68,7 +69,7 @@ func (c *removeCommand) Run(ctx context.Context, source *connect.Source, std std
 			fmt.Fprintln(std.Out, stdio.Plain(fmt.Sprintf("- %s is removed from %s (%s)", c.Name, b, b.role())))
 		}
 		if r.unknown != "" {
-			fmt.Fprintln(std.Out, "Warning: "+stdio.Plain(r.unknown))
+			fmt.Fprintln(std.Out, warning.Failed.Sentencef("%s", stdio.Plain(r.unknown)))
 		}
 		r.printRest(std.Out)
 		return nil
@@ -154,7 +155,7 @@ func (s *session) readableBindings(ctx context.Context) *Directory {
 
 func (r removal) printRest(out io.Writer) {
 	for _, revision := range r.unfinished {
-		fmt.Fprintf(out, "Warning: %s is in progress. If it fails, it is not rolled back: run `peer undo` then.\n", revision)
+		fmt.Fprintln(out, warning.Downtime.Sentencef("%s is in progress. If it fails, it is not rolled back: run `peer undo` then.", revision))
 	}
 	fmt.Fprintln(out, "What remains:")
 	for _, line := range r.remains {

@@ -18,6 +18,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"shoal/internal/warning"
 )
 
 // Builder is the name of a command that builds images.
@@ -91,7 +93,7 @@ type Job struct {
 // Docker gets no temporary file, because its snap has a /tmp of its own.
 func (b Builder) Build(ctx context.Context, job Job, log io.Writer) (id string, err error) {
 	if b != Docker && len(job.Build.CacheFrom)+len(job.Build.CacheTo) > 0 {
-		fmt.Fprintf(log, "warning: cache_from and cache_to are ignored with %s\n", b)
+		warning.Cost.Printf(log, "cache_from and cache_to are ignored with %s", b)
 	}
 	if b == Podman && runtime.GOOS != "linux" {
 		var dir string

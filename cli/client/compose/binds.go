@@ -13,6 +13,7 @@ import (
 
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/delivery"
+	"shoal/internal/warning"
 )
 
 // mountBind decides what a bind mount stands for: data in a claim, a path on a node, or a copy of files on this machine.
@@ -25,7 +26,7 @@ func (c *converter) mountBind(s *service, v types.ServiceVolumeConfig) {
 	}
 	switch {
 	case IsDockerSocket(v.Source) && s.shoal.Socket == dropSocket:
-		c.warn(key, "%s is not mounted, because nodes do not run Docker", v.Target)
+		c.warn(warning.Ignored, key, "%s is not mounted, because nodes do not run Docker", v.Target)
 	case IsDockerSocket(v.Source):
 		c.refuse(key, "if the service works without it, set `x-shoal: {socket: drop}` on the service; to replace Traefik or nginx-proxy, set "+
 			"`x-shoal: {ingress: labels}` at the top level; otherwise skip the service", "nodes do not run Docker, so there is no %s", v.Target)
@@ -62,7 +63,7 @@ var emptyDir = corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}
 
 func (c *converter) mountEmpty(s *service, v types.ServiceVolumeConfig) {
 	if len(c.rootsBelow(c.bindName(v))) == 0 {
-		c.warn(s.key("volumes"), "%s has no files, so %s is empty", c.bindName(v), v.Target)
+		c.warn(warning.Surprise, s.key("volumes"), "%s has no files, so %s is empty", c.bindName(v), v.Target)
 	}
 	s.mount(v.Target, emptyDir, corev1.VolumeMount{MountPath: v.Target, ReadOnly: true})
 }
@@ -116,7 +117,8 @@ func (c *converter) explainRoot(s *service, root *dataRoot, v types.ServiceVolum
 			remedy = ""
 		}
 		if !isNew || !c.MayCopyData || !local.IsDir {
-			c.warn(key, "%s is stored in the claim %s; the files on this machine are not copied%s%s", name, claim, reason, remedy)
+			c.warn(warning.WrongResult, key, "%s is stored in the claim %s; the files on this machine are not copied%s%s", name, claim, reason,
+				remedy)
 		}
 	case name != root.name:
 	case isNew && hasFiles:
@@ -125,7 +127,7 @@ func (c *converter) explainRoot(s *service, root *dataRoot, v types.ServiceVolum
 	case isNew:
 		c.note(key, "%s becomes the new claim %s, and nothing is copied back", name, claim)
 	case len(c.Cluster.Workloads) == 0 && local.Kind != File:
-		c.warn(key, "%s continues with the data in the claim %s, whatever this machine has there; "+
+		c.warn(warning.Surprise, key, "%s continues with the data in the claim %s, whatever this machine has there; "+
 			"`peer volume import %[1]s --replace` replaces that data, and `peer down --all-volumes` deletes it", name, claim)
 	}
 }
@@ -142,8 +144,8 @@ func (c *converter) deliverOwner(s *service, v types.ServiceVolumeConfig, rule a
 			switch {
 			case before.Volume != rule.Volume || before.Path != rule.Path:
 			case before.From != "":
-				c.warn(s.key("volumes"), "%s has no files on this machine; those copied earlier stay in its claim until it has another file",
-					local.Name)
+				c.warn(warning.Surprise, s.key("volumes"),
+					"%s has no files on this machine; those copied earlier stay in its claim until it has another file", local.Name)
 			case rule.Owner == nil:
 				rule.Owner = before.Owner
 			case before.Owner != nil && c.Project.Owners.HasOpenUmask() && local.Owner.Mode == 0o777: // the service may need what is deployed
@@ -220,7 +222,8 @@ func (c *converter) checkFiles(s *service, local Path) {
 		c.note(key, "not copied from %s, because they belong to the project or to another stage: %s", local.Name, strings.Join(local.Withheld, ", "))
 	}
 	if len(local.Skipped) > 0 {
-		c.warn(key, "not copied from %s, because they are no files, directories or links: %s", local.Name, strings.Join(local.Skipped, ", "))
+		c.warn(warning.Inherent, key, "not copied from %s, because they are no files, directories or links: %s", local.Name,
+			strings.Join(local.Skipped, ", "))
 	}
 }
 
@@ -232,13 +235,13 @@ func (c *converter) mountCopy(s *service, v types.ServiceVolumeConfig) {
 		s.recordCopy(v)
 	}
 	if root := c.innermostRoot(local.Name); root != nil {
-		c.warn(key, "%s is a copy from this machine, not the file in the claim %s", v.Target, root.claim())
+		c.warn(warning.WrongResult, key, "%s is a copy from this machine, not the file in the claim %s", v.Target, root.claim())
 	}
 	isSmall := local.Kind == File && local.Size <= MaxSecretSize
 	mount := corev1.VolumeMount{MountPath: v.Target, SubPath: dataDir, ReadOnly: v.ReadOnly}
 	switch {
 	case !v.ReadOnly:
-		c.warn(key, "each pod gets its own copy of %s, and what it writes to %s is lost with the pod; "+
+		c.warn(warning.LostData, key, "each pod gets its own copy of %s, and what it writes to %s is lost with the pod; "+
 			"add :ro, or keep it with `x-shoal: {sync: [%[2]s]}`", local.Name, v.Target)
 		modes := PreserveModes
 		if asBefore {
@@ -273,7 +276,8 @@ func (c *converter) mountNestedRoots(s *service) {
 			switch {
 			case s.covers(v.Target, inner.Target):
 			case outer == nil && (!isLocal || s.global || !c.isEmpty(v) && s.mustStayCopy(v)):
-				c.warn(s.key("volumes"), "%s does not show the files of %s, which are in the claim %s; to see them, mount %[2]s at %[1]s",
+				c.warn(warning.WrongResult, s.key("volumes"),
+					"%s does not show the files of %s, which are in the claim %s; to see them, mount %[2]s at %[1]s",
 					inner.Target, root.name, root.claim())
 			default:
 				c.note(s.key("volumes"), "%s shows %s from the claim %s", inner.Target, root.name, root.claim())

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/warning"
 )
 
 const (
@@ -126,8 +127,8 @@ func (c *converter) mountNamedVolume(s *service, v types.ServiceVolumeConfig) {
 		c.mountDevice(s, key+".driver_opts", volume.DriverOpts, v)
 	default:
 		if volume.Name != c.Project.Name+"_"+v.Source {
-			c.warn(key+".name", "other projects that name %s get a volume of their own; to share it, deploy them to one namespace with -n, "+
-				"and set `external: true` in all but one", id)
+			c.warn(warning.WrongResult, key+".name", "other projects that name %s get a volume of their own; to share it, deploy them to one "+
+				"namespace with -n, and set `external: true` in all but one", id)
 		}
 		c.addClaim(key, Name(id), volumePrefix+id, settings, false)
 		c.addMove(Move{Claim: Name(id), Name: "volume " + volume.Name, Volume: volume.Name})
@@ -156,7 +157,7 @@ func (c *converter) mountDevice(s *service, key string, options types.Options, v
 		return
 	}
 	if len(ignored) > 0 {
-		c.warn(key, "these mount options are ignored: %s", strings.Join(ignored, ","))
+		c.warn(warning.Ignored, key, "these mount options are ignored: %s", strings.Join(ignored, ","))
 	}
 	subPath := c.subPath(s, "", cmp.Or(v.Volume, &types.ServiceVolumeVolume{}).Subpath)
 	readOnly := v.ReadOnly || slices.Contains(flags, "ro")
@@ -175,7 +176,7 @@ func (c *converter) keepsAnonymousVolume(s *service, target string) bool {
 	if old := c.existingClaim(func(claim *corev1.PersistentVolumeClaim) bool {
 		return claim.Labels[ProjectLabel] == c.release && claim.Annotations[SourceAnnotation] == anonymousSource(s, target)
 	}); old != nil {
-		c.warn(s.key("volumes"), "each pod gets a new volume at %s; the old data stays in the claim %s", target, old.Name)
+		c.warn(warning.LostData, s.key("volumes"), "each pod gets a new volume at %s; the old data stays in the claim %s", target, old.Name)
 	}
 	return false
 }

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -179,7 +180,8 @@ func (c *converter) resize(own *ownClaim, requested resource.Quantity) resource.
 	case asked.Cmp(requested) >= 0, growing && asked.Cmp(*capacity) > 0:
 		return *asked
 	case growing:
-		c.warn(own.key, "the claim %s keeps asking for %s; only a size above its present %s replaces that request", own.Name, &requested, capacity)
+		c.warn(warning.Ignored, own.key, "the claim %s keeps asking for %s; only a size above its present %s replaces that request", own.Name,
+			&requested, capacity)
 	case own.settings.Size != nil:
 		c.refuse(own.key, "keep the size", "the claim %s cannot shrink from %s", own.Name, &requested)
 	}
@@ -216,7 +218,7 @@ func (c *converter) warnOfPins(group []*service, node string) {
 		if slices.ContainsFunc(pins, func(name string) bool {
 			return c.claims[name] != nil && cmp.Or(c.claims[name].settings.Class, c.volumeDefaults.Class) == ""
 		}) {
-			finding.Severity = Warning
+			finding.Severity, finding.Message = Warning, warning.Downtime.Textf("%s", finding.Message)
 			finding.Remedy = "set `x-shoal: {volumes: {class: replicated}}` at the top level, or `class: local` to accept that"
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 )
 
@@ -238,8 +239,8 @@ func (c *converter) note(key, format string, args ...any) {
 	c.result.Findings = append(c.result.Findings, Finding{Severity: Note, Key: key, Message: fmt.Sprintf(format, args...)})
 }
 
-func (c *converter) warn(key, format string, args ...any) {
-	c.result.Findings = append(c.result.Findings, Finding{Severity: Warning, Key: key, Message: fmt.Sprintf(format, args...)})
+func (c *converter) warn(class warning.Class, key, format string, args ...any) {
+	c.result.Findings = append(c.result.Findings, Finding{Severity: Warning, Key: key, Message: class.Textf(format, args...)})
 }
 
 func (c *converter) refuse(key, remedy, format string, args ...any) {

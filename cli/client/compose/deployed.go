@@ -189,7 +189,7 @@ func (c *converter) lose(s *service, target string, was storage) {
 		message += ", which the service mounts at another path"
 		remedy = "check that the service reads its data there"
 	}
-	c.result.Losses = append(c.result.Losses, Finding{Severity: Warning, Key: s.key("volumes"), Message: message, Remedy: remedy})
+	c.result.Losses = append(c.result.Losses, Finding{Key: s.key("volumes"), Message: message, Remedy: remedy})
 }
 
 // annotateClaims records where the project's claims are mounted.

@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/warning"
 )
 
 // Limits of the resolver and the kernel.
@@ -40,7 +41,8 @@ func (c *converter) convertDNS(s *service) {
 		spec.DNSPolicy, config.Nameservers = corev1.DNSNone, servers[:min(len(servers), maxNameservers)]
 	case len(servers) > 0:
 		config.Nameservers = servers[:min(len(servers), maxNameservers-1)]
-		c.warn(s.key("dns"), "these servers are only a fallback: the cluster's DNS comes first, because it resolves the other services")
+		c.warn(warning.Unavailable, s.key("dns"),
+			"these servers are only a fallback: the cluster's DNS comes first, because it resolves the other services")
 	}
 	for _, domain := range s.DNSSearch {
 		if domain != "." {
@@ -76,7 +78,7 @@ func (c *converter) convertHostname(s *service) {
 	case spec.HostNetwork:
 		hostname = ""
 		if s.Hostname != "" {
-			c.warn(s.key("hostname"), "ignored: a pod on the node's network has the node's hostname")
+			c.warn(warning.Ignored, s.key("hostname"), "ignored: a pod on the node's network has the node's hostname")
 		}
 	case hostname == "" || len(validation.IsDNS1123Label(hostname)) == 0:
 		spec.Hostname = hostname
@@ -85,7 +87,7 @@ func (c *converter) convertHostname(s *service) {
 	default:
 		spec.Hostname = Name(hostname)
 		hostname = spec.Hostname
-		c.warn(s.key("hostname"), "the hostname is %s, because %q is not valid for a pod", hostname, s.Hostname)
+		c.warn(warning.Surprise, s.key("hostname"), "the hostname is %s, because %q is not valid for a pod", hostname, s.Hostname)
 	}
 	for _, name := range called {
 		if name != hostname {

@@ -16,6 +16,7 @@ import (
 	"shoal/internal/moment"
 	"shoal/internal/spelling"
 	"shoal/internal/units"
+	"shoal/internal/warning"
 )
 
 // extensions are the types of x-shoal, by the pattern of the key below which it is read.
@@ -148,9 +149,9 @@ func isStrayExtension(pattern tree.Path, key string) bool {
 
 func (c *converter) warnOfStrayExtension(key, name string) {
 	if name == extension {
-		c.warn(key, "ignored: %s belongs at the top level, or directly in a service, a volume or a network", extension)
+		c.warn(warning.WrongResult, key, "ignored: %s belongs at the top level, or directly in a service, a volume or a network", extension)
 	} else {
-		c.warn(key, "ignored: did you mean %s?", extension)
+		c.warn(warning.WrongResult, key, "ignored: did you mean %s?", extension)
 	}
 }
 
@@ -210,7 +211,7 @@ func (c *converter) readValue(key string, value any, field reflect.StructField, 
 		}
 		target.Elem().Set(reflect.ValueOf(parsed))
 		if text := fmt.Sprint(value); target.Type() == reflect.TypeFor[*resource.Quantity]() && strings.HasSuffix(text, "m") {
-			c.warn(key, "the m of %s means thousandths of a byte: write %[2]sMi or %[2]sM", text, strings.TrimSuffix(text, "m"))
+			c.warn(warning.Unavailable, key, "the m of %s means thousandths of a byte: write %[2]sMi or %[2]sM", text, strings.TrimSuffix(text, "m"))
 		}
 	} else {
 		c.readKeys(key, value, target.Elem())

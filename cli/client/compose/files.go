@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/warning"
 )
 
 // contentKey is the key of a Secret that holds one file.
@@ -31,7 +32,7 @@ func IsCRLFScript(content []byte) bool {
 }
 
 func (c *converter) warnOfCRLF(key, name string) {
-	c.warn(key, `%s has CRLF line endings, so running it fails with "no such file or directory": save it with LF`, name)
+	c.warn(warning.Unavailable, key, `%s has CRLF line endings, so running it fails with "no such file or directory": save it with LF`, name)
 }
 
 func (c *converter) mountContent(s *service, source, name string, content []byte, target string, mode int32) {
@@ -66,7 +67,7 @@ func (c *converter) mountFileObject(s *service, section string, use types.FileRe
 	}
 	if strings.Trim(use.UID+use.GID, "0") != "" {
 		mode |= mode>>3 | mode>>6
-		c.warn(s.key(section), "uid and gid are ignored: %s belongs to root, and every user of the container can read it", target)
+		c.warn(warning.Exposure, s.key(section), "uid and gid are ignored: %s belongs to root, and every user of the container can read it", target)
 	}
 	_, isSet := c.Project.Environment[object.Environment]
 	switch {

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/warning"
 )
 
 // A deployed service may lack a pin that it would get today, or fail a check: the cluster has changed since, or the conversion did not know
@@ -15,7 +17,7 @@ import (
 // refuseNew refuses a key, or warns if the cluster already runs what the key asks for.
 func (c *converter) refuseNew(isDeployed bool, key, remedy, format string, args ...any) {
 	if isDeployed {
-		c.warn(key, "%s; %s", fmt.Sprintf(format, args...), remedy)
+		c.warn(warning.Unavailable, key, "%s; %s", fmt.Sprintf(format, args...), remedy)
 	} else {
 		c.refuse(key, remedy, format, args...)
 	}

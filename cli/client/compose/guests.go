@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/warning"
 )
 
 func (c *converter) isGuest(node string) bool {
@@ -21,7 +23,7 @@ func (c *converter) convertForGuest(s *service, node string) {
 			"%s is a guest, and %s", node, c.Cluster.NoGuests)
 	}
 	if isDeployed && s.keepsImage() && len(s.deployed.Spec.Tolerations) == 0 {
-		c.warn(s.key(""), "until its image changes, the service's pod may be replaced while the guest %s is cut off", node)
+		c.warn(warning.Downtime, s.key(""), "until its image changes, the service's pod may be replaced while the guest %s is cut off", node)
 	} else {
 		// The pod can run nowhere else, so replacing it while the guest is cut off would only restart it.
 		for _, taint := range []string{corev1.TaintNodeNotReady, corev1.TaintNodeUnreachable} {
@@ -30,11 +32,12 @@ func (c *converter) convertForGuest(s *service, node string) {
 		}
 	}
 	if len(s.public) > 0 {
-		c.warn(s.key("ports"), "the guest %s does not serve these ports itself; a port with `mode: host` is open on the guest instead", node)
+		c.warn(warning.Unavailable, s.key("ports"),
+			"the guest %s does not serve these ports itself; a port with `mode: host` is open on the guest instead", node)
 	}
 	if len(s.container.EnvFrom)+len(s.container.Env) > 0 ||
 		slices.ContainsFunc(s.pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Secret != nil }) {
-		c.warn(s.key(""), "after a reboot, the guest %s starts the service only when it reaches the cluster: variables and single files are "+
-			"Secrets, which a guest does not store", node)
+		c.warn(warning.Unavailable, s.key(""), "after a reboot, the guest %s starts the service only when it reaches the cluster: variables and "+
+			"single files are Secrets, which a guest does not store", node)
 	}
 }

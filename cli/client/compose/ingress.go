@@ -15,6 +15,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -227,6 +228,7 @@ func (c *converter) suggestURL(s *service) {
 	if port != "" {
 		port = ", port: " + port
 	}
-	c.warn(s.key("labels"), "no proxy reads these labels; `x-shoal: {url: %s://%s%s%s}` serves the service, but without middlewares such as logins",
+	c.warn(warning.Unavailable, s.key("labels"),
+		"no proxy reads these labels; `x-shoal: {url: %s://%s%s%s}` serves the service, but without middlewares such as logins",
 		scheme, cmp.Or(host, "HOSTNAME"), prefix, port)
 }

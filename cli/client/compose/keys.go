@@ -7,6 +7,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/tree"
 
 	"shoal/internal/spelling"
+	"shoal/internal/warning"
 )
 
 // verdict is what the conversion does with a key.
@@ -249,7 +250,7 @@ func (c *converter) checkKeys() {
 		case strings.HasPrefix(path.Last(), "x-"):
 			c.warnOfStrayExtension(key, path.Last())
 		case r.verdict == warned:
-			c.warn(key, "ignored: %s", r.reason)
+			c.warn(warning.Ignored, key, "ignored: %s", r.reason)
 		default:
 			c.refuse(key, r.remedy, "not supported (%s)", r.reason)
 		}

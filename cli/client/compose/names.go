@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 )
 
@@ -87,9 +88,9 @@ func (c *converter) assignAliases() {
 		switch owner := owners[alias]; {
 		case alias == "" || owner == s || s.job:
 		case err != nil || strings.ContainsAny(alias, ", \t\n"):
-			c.warn(key, "ignored: %q is not a DNS name", alias)
+			c.warn(warning.Unavailable, key, "ignored: %q is not a DNS name", alias)
 		case owner != nil:
-			c.warn(key, "ignored: the name %s already leads to service %s", alias, owner.Name)
+			c.warn(warning.Surprise, key, "ignored: the name %s already leads to service %s", alias, owner.Name)
 		default:
 			owners[alias] = s
 			s.aliases = append(s.aliases, alias)

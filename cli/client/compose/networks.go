@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/rules/networks"
+	"shoal/internal/warning"
 )
 
 // networkExtension is x-shoal of a network.
@@ -138,8 +139,8 @@ func (c *converter) fitServiceQuota() {
 	for _, object := range c.result.Objects {
 		if isNew(object) && object.isMembership() {
 			if free <= 0 {
-				c.warn(object.Source, "no names are shared with other projects on this network, because that needs one more Service than "+
-					"the namespace's quota allows; use SERVICE.PROJECT, or raise the quota")
+				c.warn(warning.Unavailable, object.Source, "no names are shared with other projects on this network, because that needs one more "+
+					"Service than the namespace's quota allows; use SERVICE.PROJECT, or raise the quota")
 				continue
 			}
 			free--
@@ -164,7 +165,7 @@ func (c *converter) namesOn(network string) map[string]string {
 			switch name = strings.ToLower(name); {
 			case name != s.name && !slices.Contains(s.aliases, name), offers[name] != "": // assignAliases has warned
 			case len(offers) == networks.MaxNames:
-				c.warn("networks."+network, "other projects get only the first %d names", networks.MaxNames)
+				c.warn(warning.Unavailable, "networks."+network, "other projects get only the first %d names", networks.MaxNames)
 			default:
 				offers[name] = s.name
 			}
@@ -198,8 +199,8 @@ func (c *converter) reportSharedNames(memberships []*corev1.Service) {
 		all = append(all, next)
 	}
 	if names := networks.Ambiguous(networks.ResolveAmong(c.Namespace, all)); len(names) > 0 {
-		c.warn("networks", "these names do not resolve, because several projects have them: %s; use SERVICE.PROJECT, or choose with "+
-			"x-shoal.projects of the network", strings.Join(names, ", "))
+		c.warn(warning.Unavailable, "networks", "these names do not resolve, because several projects have them: %s; use SERVICE.PROJECT, or choose "+
+			"with x-shoal.projects of the network", strings.Join(names, ", "))
 	}
 	slices.Sort(taken)
 	if len(taken) > 0 {

@@ -18,6 +18,7 @@ import (
 	"shoal/internal/podexec"
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/composepod"
+	"shoal/internal/warning"
 	"shoal/internal/writers"
 	"shoal/peer/wire/releaseapi"
 	"shoal/placement"
@@ -62,8 +63,8 @@ type OneOff struct {
 	Dependencies []annotations.Dependency
 	// Copies are made through the first init container, and back through the second container.
 	Copies []Copy
-	// Notes are for the user.
-	Notes []string
+	// Warnings are for the user.
+	Warnings []string
 
 	options OneOffOptions
 }
@@ -145,8 +146,9 @@ func (o *OneOff) noteRival(pods []corev1.Pod) {
 		pod := &pods[i]
 		if placement.Active(pod) && !annotations.HasExited(pod) && composepod.Server(pod) == o.options.Service &&
 			writers.Overlap(writers.Of(&pod.Spec), writers.Of(&o.Pod.Spec)) {
-			o.Notes = append(o.Notes, fmt.Sprintf("pod %s runs the same program on %s; if this command starts a second server, stop %s first",
-				pod.Name, writers.Of(&pod.Spec)[0], o.options.Service))
+			o.Warnings = append(o.Warnings,
+				warning.Surprise.Textf("pod %s runs the same program on %s; if this command starts a second server, stop %s first",
+					pod.Name, writers.Of(&pod.Spec)[0], o.options.Service))
 			return
 		}
 	}
@@ -336,7 +338,7 @@ func (o *OneOff) noteRemoteUsers(pods []corev1.Pod, node string) {
 	for i := range pods {
 		pod, service := &pods[i], pods[i].Labels[ServiceLabel]
 		if service != "" && placement.Active(pod) && pod.Spec.NodeName != "" && pod.Spec.NodeName != node && sharesClaim(&pod.Spec, &o.Pod.Spec) {
-			o.Notes = append(o.Notes, fmt.Sprintf("the command runs on node %s, and %s uses one of its volumes on node %s: "+
+			o.Warnings = append(o.Warnings, warning.Unavailable.Textf("the command runs on node %s, and %s uses one of its volumes on node %s: "+
 				"if the command does not start, run `peer stop %[2]s`", node, service, pod.Spec.NodeName))
 		}
 	}

@@ -32,7 +32,7 @@ func TestOneOffBesideItsServer(t *testing.T) {
 		oneOff, err := compose.NewOneOff(parts, options, running, nil)
 		got := fmt.Sprint(err)
 		if err == nil {
-			got = fmt.Sprint(oneOff.Notes)
+			got = fmt.Sprint(oneOff.Warnings)
 		}
 		if !strings.Contains(got, want) {
 			t.Errorf("run db %s: %s, want %s", command, got, want)
@@ -106,7 +106,7 @@ func TestOneOffNamesTheServiceThatHasItsVolumeElsewhere(t *testing.T) {
 		pods = append(pods, pod)
 	}
 	run, err := compose.NewOneOff(parts, compose.OneOffOptions{Service: "tools", ID: "1", Command: []string{"sh"}}, pods, nil)
-	if err != nil || len(run.Notes) != 1 || !strings.Contains(run.Notes[0], "`peer stop db`") {
+	if err != nil || len(run.Warnings) != 1 || !strings.Contains(run.Warnings[0], "`peer stop db`") {
 		t.Errorf("%+v, %v", run, err)
 	}
 }

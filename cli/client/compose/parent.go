@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/rules/composepod"
+	"shoal/internal/warning"
 )
 
 // The values of --allow by which a stage shares a resource with its parent.
@@ -103,7 +104,8 @@ func (c *converter) checkExternals(ofParent []Object) {
 				found.risk = RiskTakenPort
 			}
 			if own.readOnly && !slices.ContainsFunc(all, func(other external) bool { return writesTo(other, own) }) {
-				c.warn(found.key, "stage %s reads %s, as project %s does; %s", c.Parent.Stage, own, c.Parent.Name, c.Parent.remedy(found.Override))
+				c.warn(warning.Exposure, found.key, "stage %s reads %s, as project %s does; %s", c.Parent.Stage, own, c.Parent.Name,
+					c.Parent.remedy(found.Override))
 			} else {
 				c.reportInherited(found)
 			}
@@ -148,9 +150,9 @@ func (c *converter) reportInherited(found inherited) {
 	p := c.Parent
 	switch {
 	case slices.Contains(p.Allowed, found.risk):
-		c.warn(found.key, "%s shares %s with project %s", c.subject(), found.what, p.Name)
+		c.warn(warning.Accepted, found.key, "%s shares %s with project %s", c.subject(), found.what, p.Name)
 	case found.deployed:
-		c.warn(found.key, "%s shares %s with project %s; %s", c.subject(), found.what, p.Name, p.remedy(found.Override))
+		c.warn(warning.Exposure, found.key, "%s shares %s with project %s; %s", c.subject(), found.what, p.Name, p.remedy(found.Override))
 		c.markInherited(found.service, found.what)
 	default:
 		remedy := p.remedy(found.Override) + ", or pass --allow " + found.risk

@@ -7,6 +7,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"shoal/internal/warning"
 )
 
 func (s *service) affinity() *corev1.Affinity {
@@ -90,7 +92,7 @@ func (c *converter) convertConstraint(s *service, text string) {
 	case attribute == "node.platform.arch":
 		s.requireNodes(corev1.LabelArchStable, operator, architecture(value))
 	case attribute == "node.role":
-		c.warn(key, "ignored: %s, because all nodes have the same role", text)
+		c.warn(warning.Ignored, key, "ignored: %s, because all nodes have the same role", text)
 	default:
 		c.refuse(key, "use node.hostname, node.labels or node.platform with == or !=", "%q is not supported", text)
 	}
@@ -144,7 +146,8 @@ func (c *converter) convertPlatform(s *service) {
 	case s.Platform != "" || !s.ignoresArchitecture():
 		s.requireNodes(corev1.LabelArchStable, corev1.NodeSelectorOpIn, wanted...)
 	case fitting > 0:
-		c.warn(key, "the image runs only on %s, but its pods may get any node until the image changes; `platform` restricts them now", names)
+		c.warn(warning.Unavailable, key,
+			"the image runs only on %s, but its pods may get any node until the image changes; `platform` restricts them now", names)
 	}
 }
 
@@ -207,7 +210,8 @@ func (c *converter) placeGroups() {
 	isTorn := func(group []*service) bool { return len(c.homes(group)) > 1 }
 	groups, forHostProxy := c.groups(true), true
 	if needed := c.groups(false); len(needed) > len(groups) && slices.ContainsFunc(groups, isTorn) {
-		c.warn("services", "the ports on the loopback address are on different nodes, because their services are tied to different nodes")
+		c.warn(warning.Unavailable, "services",
+			"the ports on the loopback address are on different nodes, because their services are tied to different nodes")
 		groups = needed
 		forHostProxy = false
 	}
@@ -296,17 +300,17 @@ func (c *converter) hostPathNode(group []*service) string {
 			pin := old.pin()
 			switch {
 			case old != nil && pin == "":
-				c.warn(key, "%s is on whichever node runs the pod%s; x-shoal.host names one", path, old.whereabouts())
+				c.warn(warning.LostData, key, "%s is on whichever node runs the pod%s; x-shoal.host names one", path, old.whereabouts())
 			case len(nodes) == 1 && isUnpinned:
-				c.warn(key, "%s is on whichever node runs the pod; x-shoal.host names one", path)
+				c.warn(warning.LostData, key, "%s is on whichever node runs the pod; x-shoal.host names one", path)
 			case len(nodes) == 1:
 				c.note(key, "%s is on the node %s, not on this machine", path, nodes[0].Name)
 				home = nodes[0].Name // a node that joins later does not have the files
 			case pin != "" && !isConstrained && (nodes == nil || slices.Contains(c.nodeNames(), pin)) && (home == "" || home == pin):
-				c.warn(key, "the service stays on the node %s, which has its %s; name the node in x-shoal.host", pin, path)
+				c.warn(warning.Surprise, key, "the service stays on the node %s, which has its %s; name the node in x-shoal.host", pin, path)
 				home = pin
 			case nodes == nil || isConstrained:
-				c.warn(key, "%s is on whichever node runs the pod; x-shoal.host names one", path)
+				c.warn(warning.LostData, key, "%s is on whichever node runs the pod; x-shoal.host names one", path)
 			default:
 				c.refuse(key, "name the node in x-shoal.host, or use a named volume", "%s differs from node to node", path)
 			}

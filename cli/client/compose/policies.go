@@ -7,6 +7,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"shoal/internal/warning"
 )
 
 // networks are the Compose networks that a service is on.
@@ -35,7 +37,7 @@ func (c *converter) addPolicies() {
 		case network.Driver == "macvlan" || network.Driver == "ipvlan":
 			c.refuse("networks."+name+".driver", "publish ports, or use `network_mode: host`", "pods get no address on the LAN (%s)", network.Driver)
 		case !slices.Contains([]string{"", "bridge", "overlay"}, network.Driver):
-			c.warn("networks."+name+".driver", "ignored: all pods are on the cluster's pod network")
+			c.warn(warning.Ignored, "networks."+name+".driver", "ignored: all pods are on the cluster's pod network")
 		}
 	}
 	c.joinNetworks(sortedKeys(used), isolate)

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/warning"
 )
 
 // RiskTakenPort is the value of --allow that sets Input.MayDisplace.
@@ -52,7 +54,7 @@ func (c *converter) checkPorts(s *service) {
 		if conflict := c.conflictOn(port, id); conflict.message != "" {
 			report(conflict)
 		} else if isWebPort(id) {
-			c.warn(key, "while this service has %s, no Ingress is served on that port; x-shoal.url shares it", id)
+			c.warn(warning.Unavailable, key, "while this service has %s, no Ingress is served on that port; x-shoal.url shares it", id)
 		}
 	}
 	for _, port := range s.public {
@@ -75,7 +77,8 @@ func (c *converter) checkPorts(s *service) {
 	if s.pod.Spec.HostNetwork { // whether it listens on the ports that it declares is unknown
 		for _, port := range s.declaredPorts() {
 			if conflict := c.conflictOn(port.Port, portID(port.Port, port.Protocol)); conflict.message != "" {
-				c.warn(s.key("network_mode"), "%s; a service on the node's network must not listen on port %d", conflict.message, port.Port)
+				c.warn(warning.Unavailable, s.key("network_mode"), "%s; a service on the node's network must not listen on port %d", conflict.message,
+					port.Port)
 			}
 		}
 	}
@@ -93,9 +96,9 @@ func (c *converter) reportHostPort(s *service, port corev1.ContainerPort, confli
 	key := s.key("ports")
 	switch {
 	case !conflict.displaces:
-		c.warn(key, "%s; while the host uses the port, its traffic does not reach this service", conflict.message)
+		c.warn(warning.Unavailable, key, "%s; while the host uses the port, its traffic does not reach this service", conflict.message)
 	case c.MayDisplace || c.isDeployedPort(port) || port.HostIP != "" && c.Cluster.Nodes == nil:
-		c.warn(key, "%s; on its node, this service gets those requests instead: %s", conflict.message, conflict.remedy)
+		c.warn(warning.WrongResult, key, "%s; on its node, this service gets those requests instead: %s", conflict.message, conflict.remedy)
 	default:
 		c.refuse(key, conflict.remedy+"; --allow "+RiskTakenPort+" overrides that",
 			"%s; on its node, this service would get those requests instead", conflict.message)

@@ -14,6 +14,7 @@ import (
 
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/composepod"
+	"shoal/internal/warning"
 )
 
 const (
@@ -42,9 +43,9 @@ func (c *converter) convertPorts(s *service) {
 	switch {
 	case len(s.Ports) == 0:
 	case s.pod.Spec.HostNetwork || s.NetworkMode == "none":
-		c.warn(key, "ignored with network_mode %s", s.NetworkMode)
+		c.warn(warning.Ignored, key, "ignored with network_mode %s", s.NetworkMode)
 	case s.job:
-		c.warn(key, "ignored: a one-shot service publishes no ports")
+		c.warn(warning.Unavailable, key, "ignored: a one-shot service publishes no ports")
 	case c.Project.Preview != nil:
 		c.note(key, "not published in a preview; use `peer port-forward -n %s service/%s %d`", c.Project.Preview.Namespace, s.name, s.Ports[0].Target)
 	case len(s.Ports) > maxPublishedPorts:
@@ -84,10 +85,10 @@ func (c *converter) publish(s *service, port types.ServicePortConfig) {
 		c.refuse(key, "write [IP:]PUBLISHED:TARGET[/tcp|udp]", "%s:%d/%s is not a valid port", port.Published, port.Target, port.Protocol)
 		return
 	case published == 0:
-		c.warn(key, "port %d is not published, because it has no fixed port on the host; other services reach it", port.Target)
+		c.warn(warning.Unavailable, key, "port %d is not published, because it has no fixed port on the host; other services reach it", port.Target)
 		return
 	case isRange:
-		c.warn(key, "port %d is published only on %d, the first port of %s", port.Target, published, port.Published)
+		c.warn(warning.Unavailable, key, "port %d is published only on %d, the first port of %s", port.Target, published, port.Published)
 	}
 	id := portID(int32(published), protocol)
 	target := corev1.ContainerPort{ContainerPort: int32(port.Target), Protocol: protocol}
@@ -151,7 +152,7 @@ func (c *converter) publishOnNode(s *service, address netip.Addr, id string, por
 	if slices.ContainsFunc(s.container.Ports, func(p corev1.ContainerPort) bool {
 		return p.ContainerPort == port.ContainerPort && p.Protocol == port.Protocol
 	}) {
-		c.warn(key, "ignored: %s on %s, because port %d is already published on the node", id, address, port.ContainerPort)
+		c.warn(warning.Unavailable, key, "ignored: %s on %s, because port %d is already published on the node", id, address, port.ContainerPort)
 		return
 	}
 	s.container.Ports = append(s.container.Ports, port)
@@ -164,7 +165,7 @@ func (c *converter) pinToAddress(s *service, port corev1.ContainerPort) {
 	i := slices.IndexFunc(c.Cluster.Nodes, func(n Node) bool { return slices.Contains(n.Addresses, port.HostIP) })
 	switch {
 	case i >= 0 && isDeployed && s.deployed.pin() != c.Cluster.Nodes[i].Name:
-		c.warn(key, "only the node %s has the address %s, but the service is not kept there%s; name that node in x-shoal.host",
+		c.warn(warning.Unavailable, key, "only the node %s has the address %s, but the service is not kept there%s; name that node in x-shoal.host",
 			c.Cluster.Nodes[i].Name, port.HostIP, s.deployed.whereabouts())
 	case i >= 0:
 		c.pin(s, key, c.Cluster.Nodes[i].Name)

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 )
 
@@ -22,7 +23,8 @@ func (c *converter) convertProcess(s *service) {
 	s.container.ImagePullPolicy = corev1.PullIfNotPresent
 	if s.PullPolicy == types.PullPolicyNever && s.Build == nil && s.image.Reference == "" {
 		s.container.ImagePullPolicy = corev1.PullNever
-		c.warn(s.key("pull_policy"), "the image must be on the nodes, and is not inspected: declare its volumes and health check in the Compose file")
+		c.warn(warning.LostData, s.key("pull_policy"),
+			"the image must be on the nodes, and is not inspected: declare its volumes and health check in the Compose file")
 	}
 	s.usePullSecret(s.image.PullSecret)
 	c.convertCommand(s)
@@ -115,7 +117,7 @@ func (c *converter) annotate(into map[string]string, key string, labels map[stri
 		into[name] = labels[name]
 	}
 	if len(invalid) > 0 {
-		c.warn(key, "ignored, because they are not valid names of annotations: %s", strings.Join(invalid, ", "))
+		c.warn(warning.Ignored, key, "ignored, because they are not valid names of annotations: %s", strings.Join(invalid, ", "))
 	}
 }
 

@@ -13,6 +13,8 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/warning"
 )
 
 // The rule for replacing a proxy: no client gets a page that the proxy would deny it, and none gets over plain HTTP what the proxy serves only
@@ -235,12 +237,12 @@ func (c *converter) planProxyRoutes() {
 		hasLabels, hasHost := len(traefikLabels(s.ServiceConfig)) > 0, s.Environment.ToMapping()["VIRTUAL_HOST"] != ""
 		switch {
 		case s.hasURL() && (hasLabels || hasHost):
-			c.warn(s.key(extension+".url"), "replaces the proxy's routes of this service, with their logins and allowlists")
+			c.warn(warning.Exposure, s.key(extension+".url"), "replaces the proxy's routes of this service, with their logins and allowlists")
 			continue
 		case s.job:
 			continue
 		case hasLabels && areChecked(nginxes) && !areChecked(traefiks):
-			c.warn(s.key("labels"), "ignored: Traefik's labels, because the project's proxy is nginx-proxy")
+			c.warn(warning.Ignored, s.key("labels"), "ignored: Traefik's labels, because the project's proxy is nginx-proxy")
 		case hasLabels:
 			labeled = append(labeled, s)
 		}
@@ -262,8 +264,8 @@ func (c *converter) planProxyRoutes() {
 // warnOfUnchecked says that routes are public without the settings of a proxy.
 func (c *converter) warnOfUnchecked(proxies []proxy, product string) {
 	if !areChecked(proxies) {
-		c.warn(IngressKey, "%s is not among the enabled services, so its own ports, logins and configuration files restrict none of the routes",
-			product)
+		c.warn(warning.Exposure, IngressKey,
+			"%s is not among the enabled services, so its own ports, logins and configuration files restrict none of the routes", product)
 	}
 }
 

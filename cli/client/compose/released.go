@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 )
 
@@ -63,7 +64,8 @@ func (c *converter) noteUpgrade() {
 		}
 	}
 	if len(names) > 0 {
-		c.warn("services", "Shoal 0.3 deployed these services, and the new conversion restarts them once: %s", strings.Join(names, ", "))
+		c.warn(warning.Downtime, "services", "Shoal 0.3 deployed these services, and the new conversion restarts them once: %s",
+			strings.Join(names, ", "))
 	}
 }
 

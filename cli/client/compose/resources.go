@@ -10,6 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/utils/ptr"
+
+	"shoal/internal/warning"
 )
 
 // defaultCPUPeriod is the kernel's, in microseconds.
@@ -59,7 +61,8 @@ func (c *converter) gpuRuntime(s *service) string {
 	}
 	if s.keepsImage() && s.deployed.Spec.RuntimeClassName == nil {
 		if _, hasGPU := s.deployed.Spec.Containers[0].Resources.Limits[gpuResource]; hasGPU {
-			c.warn(s.key("runtime"), "the service keeps the default runtime until its image changes; `runtime: %s` changes it now", class)
+			c.warn(warning.Unavailable, s.key("runtime"),
+				"the service keeps the default runtime until its image changes; `runtime: %s` changes it now", class)
 			return ""
 		}
 	}
@@ -94,10 +97,10 @@ func (c *converter) countGPUs(key string, request types.DeviceRequest) int64 {
 	case request.Driver != "" && request.Driver != "nvidia":
 		c.refuse(key, useManifest, "the driver %s is not supported", request.Driver)
 	case len(request.IDs) > 0:
-		c.warn(key, "the device plugin chooses the GPUs; only the number of device_ids is used")
+		c.warn(warning.Cost, key, "the device plugin chooses the GPUs; only the number of device_ids is used")
 		return int64(len(request.IDs))
 	case request.Count < 0:
-		c.warn(key, "the service gets one GPU instead of all; set count for more")
+		c.warn(warning.Cost, key, "the service gets one GPU instead of all; set count for more")
 		return 1
 	}
 	return max(int64(request.Count), 0)

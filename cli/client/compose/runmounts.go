@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/podexec"
+	"shoal/internal/warning"
 )
 
 // Copy is a local path that the client copies into a one-off pod before the command starts, and back unless it is read-only.
@@ -120,7 +121,8 @@ func (o *OneOff) mountStoredPaths(mount corev1.VolumeMount, source string) (isSt
 			continue
 		}
 		o.addMount(stored, claimSource(claim.Name))
-		o.Notes = append(o.Notes, fmt.Sprintf("%s shows %s from the claim %s, not the files on this machine", stored.MountPath, name, claim.Name))
+		o.Warnings = append(o.Warnings, warning.Surprise.Textf("%s shows %s from the claim %s, not the files on this machine", stored.MountPath, name,
+			claim.Name))
 	}
 	return innermost != ""
 }

@@ -13,6 +13,7 @@ import (
 
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/cronjobs"
+	"shoal/internal/warning"
 )
 
 func (s *service) isScheduled() bool { return s.shoal.Schedule != "" }
@@ -26,8 +27,8 @@ func (c *converter) checkSchedule(s *service) {
 			"%q is not a valid schedule: %v", s.shoal.Schedule, err)
 	}
 	if cronjobs.MatchesEitherDay(s.shoal.Schedule) {
-		c.warn(key, "%q runs on each day that matches the day of the month or the day of the week; if both must match, write * for one, "+
-			"and check it in the command", s.shoal.Schedule)
+		c.warn(warning.Surprise, key, "%q runs on each day that matches the day of the month or the day of the week; if both must match, write * "+
+			"for one, and check it in the command", s.shoal.Schedule)
 	}
 	if s.shoal.Job != nil || s.deploy.Mode == "global" {
 		c.refuse(key, "remove x-shoal.job and deploy.mode", "a scheduled service runs once at each start time")
@@ -38,11 +39,11 @@ func (c *converter) checkSchedule(s *service) {
 		}
 	}
 	if s.GetScale() > 1 {
-		c.warn(s.key("deploy.replicas"), "ignored: each run of a scheduled service has one pod")
+		c.warn(warning.Ignored, s.key("deploy.replicas"), "ignored: each run of a scheduled service has one pod")
 		s.Scale = new(1)
 	}
 	if s.hasURL() {
-		c.warn(s.key(extension+".url"), "ignored: a scheduled service serves no requests")
+		c.warn(warning.Ignored, s.key(extension+".url"), "ignored: a scheduled service serves no requests")
 		s.shoal.URL = urlList{}
 	}
 }
@@ -71,8 +72,8 @@ func (c *converter) warnOfTemporaryVolumes(s *service) {
 		}
 	}
 	if len(targets) > 0 {
-		c.warn(s.key("volumes"), "what a run writes to %s is lost, because each run gets a new anonymous volume; mount a named volume to keep "+
-			"it, or a tmpfs", strings.Join(targets, " and "))
+		c.warn(warning.LostData, s.key("volumes"), "what a run writes to %s is lost, because each run gets a new anonymous volume; mount a named "+
+			"volume to keep it, or a tmpfs", strings.Join(targets, " and "))
 	}
 }
 

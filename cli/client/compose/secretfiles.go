@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"slices"
 	"strings"
+
+	"shoal/internal/warning"
 )
 
 // SecretFile is a local file outside version control that a service has both in a stage and in its parent. A pipeline may have generated the
@@ -65,8 +67,8 @@ func (c *converter) checkSecretFile(file SecretFile) {
 		c.reportInherited(found)
 		return
 	}
-	c.warn(found.key, "%s gets %s, which project %s uses too, and which Git does not track; if that has the project's secrets, add `%s` to %s; "+
-		"otherwise add `%s`", c.subject(), strings.TrimPrefix(found.what, "the file "), p.Name, file.Own, p.File, file.Share)
+	c.warn(warning.Exposure, found.key, "%s gets %s, which project %s uses too, and which Git does not track; if that has the project's secrets, "+
+		"add `%s` to %s; otherwise add `%s`", c.subject(), strings.TrimPrefix(found.what, "the file "), p.Name, file.Own, p.File, file.Share)
 }
 
 // withholdMoves keeps --copy-data from copying a directory as a whole if the stage must not get all of its files.
@@ -74,8 +76,8 @@ func (c *converter) withholdMoves() {
 	c.result.Moves = slices.DeleteFunc(c.result.Moves, func(move Move) bool {
 		withheld := c.Project.Paths[move.Path].Withheld
 		if len(withheld) > 0 && !move.Delivered && c.MayCopyData {
-			c.warn("volumes", "the claim %s starts without the data of %s, which has files of project %s: %s", move.Claim, move.Name, c.Parent.Name,
-				strings.Join(withheld, ", "))
+			c.warn(warning.Surprise, "volumes", "the claim %s starts without the data of %s, which has files of project %s: %s", move.Claim,
+				move.Name, c.Parent.Name, strings.Join(withheld, ", "))
 		}
 		return len(withheld) > 0
 	})

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"shoal/internal/warning"
 )
 
 // basicAuth is x-shoal.basic_auth of a service.
@@ -31,10 +33,10 @@ func (c *converter) requirePassword(s *service, r *route) {
 	r.users = auth.User + ":{SSHA}" + base64.StdEncoding.EncodeToString(append(sum[:], salt...)) + "\n"
 	r.options["auth-type"] = "basic"
 	if !r.tls {
-		c.warn(key, "browsers send the password unencrypted, because the URL begins with http://")
+		c.warn(warning.Exposure, key, "browsers send the password unencrypted, because the URL begins with http://")
 	}
 	if len(s.public) > 0 || len(s.container.Ports) > 0 || s.pod.Spec.HostNetwork {
-		c.warn(key, "the password protects only the URL, not the service's published ports")
+		c.warn(warning.Exposure, key, "the password protects only the URL, not the service's published ports")
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/warning"
 )
 
 // warnOfLiveDeliveries names the services whose old pods still run when a new pod delivers changed files to their claim.
@@ -21,8 +22,8 @@ func (c *converter) warnOfLiveDeliveries() {
 			}
 			old, source := mountAt(&s.deployed.Spec, mount.MountPath)
 			if source.PersistentVolumeClaim != nil && old.Name == mount.Name && slices.ContainsFunc(c.services, delivers) {
-				c.warn(s.key("volumes"), "the changed files take effect at %s in the running pods at once, so a mistake in them breaks those pods "+
-					"too until the rollback; mount code with :ro, apart from what the service writes", mount.MountPath)
+				c.warn(warning.Downtime, s.key("volumes"), "the changed files take effect at %s in the running pods at once, so a mistake in them "+
+					"breaks those pods too until the rollback; mount code with :ro, apart from what the service writes", mount.MountPath)
 			}
 		}
 	}
@@ -50,7 +51,7 @@ func (c *converter) warnOfInheritedClaim(s *service, root *dataRoot, v types.Ser
 		return b.name == root.name && (b.listedIn(b.service.shoal.Sync) || !b.ReadOnly && !b.service.mustStayCopy(b.ServiceVolumeConfig))
 	})
 	if !asksForClaim {
-		c.warn(s.key("volumes"), "the replicas share %s only because its claim exists; in a new namespace, each pod gets its own copy, and "+
-			"loses what it writes; `x-shoal: {sync: [%s]}` shares it everywhere", local.Name, v.Target)
+		c.warn(warning.LostData, s.key("volumes"), "the replicas share %s only because its claim exists; in a new namespace, each pod gets its own "+
+			"copy, and loses what it writes; `x-shoal: {sync: [%s]}` shares it everywhere", local.Name, v.Target)
 	}
 }

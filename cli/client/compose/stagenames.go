@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/networks"
+	"shoal/internal/warning"
 )
 
 func membershipOf(service *corev1.Service) (m networks.Membership) {
@@ -60,8 +61,8 @@ func (c *converter) reservedNames(key string, m, old networks.Membership, ofPare
 		case old.Offers[name] != "" && !wasReserved && len(c.Parent.Workloads) == 0:
 			// The parent may never be deployed, and the name may lead to a stage called production.
 			alias := ServiceLine(s.Name, "networks", fmt.Sprintf("{%s: {aliases: [%s]}}", strings.TrimPrefix(key, "networks."), name))
-			c.warn(key, "other projects reach stage %s as %s while project %s is down; deploy the stage while that project runs, as a user who "+
-				"may view it; to keep the name on purpose, add `%s` to %s", c.Parent.Stage, name, c.Parent.Name, alias, c.Parent.File)
+			c.warn(warning.Exposure, key, "other projects reach stage %s as %s while project %s is down; deploy the stage while that project runs, "+
+				"as a user who may view it; to keep the name on purpose, add `%s` to %s", c.Parent.Stage, name, c.Parent.Name, alias, c.Parent.File)
 			c.markInherited(s, "the name "+name+" on the shared network "+m.Network)
 		default:
 			reserved = append(reserved, name)

@@ -7,6 +7,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
+
+	"shoal/internal/warning"
 )
 
 // The values of deploy.update_config.order.
@@ -64,9 +66,9 @@ func (c *converter) strategy(s *service) appsv1.DeploymentStrategy {
 	order := s.update().Order
 	if reason := c.whyRecreate(s); reason != "" {
 		if ptr.Deref(s.shoal.Rolling, false) {
-			c.warn(s.key(extension+".rolling"), "ignored: the old pod stops first, because %s", reason)
+			c.warn(warning.Downtime, s.key(extension+".rolling"), "ignored: the old pod stops first, because %s", reason)
 		} else if order == startFirst {
-			c.warn(s.key("deploy.update_config.order"), "ignored: the old pod stops first, because %s", reason)
+			c.warn(warning.Downtime, s.key("deploy.update_config.order"), "ignored: the old pod stops first, because %s", reason)
 		}
 		return appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
 	}

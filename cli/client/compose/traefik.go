@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"shoal/internal/warning"
 )
 
 // labelSet has Traefik's labels or options without their prefix. Traefik ignores the case of their names.
@@ -195,7 +197,7 @@ func (c *converter) serviceRules(t traefik, s *service) (rules []*traefikRule) {
 	}
 	routers := labels.sections("http.routers")
 	if len(routers) == 0 {
-		c.warn(key, "the service is not public, because no router has a rule for it")
+		c.warn(warning.Unavailable, key, "the service is not public, because no router has a rule for it")
 	}
 	for _, name := range sortedKeys(routers) {
 		found, err := t.parseRouter(name, routers[name])

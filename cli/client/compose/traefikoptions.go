@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"shoal/internal/warning"
 )
 
 // Traefik's static configuration: https://doc.traefik.io/traefik/reference/install-configuration/configuration-options/
@@ -91,17 +93,18 @@ func (c *converter) checkTraefik(p proxy) {
 	for name, value := range options {
 		switch {
 		case proxyProtocolOption.MatchString(name):
-			c.warn(IngressKey, "ignored: proxyProtocol of %s; the setting proxy-protocol replaces it", p.Name)
+			c.warn(warning.Unavailable, IngressKey, "ignored: proxyProtocol of %s; the setting proxy-protocol replaces it", p.Name)
 		case !understoodOption.MatchString(name) && (!switchOption.MatchString(name) || !isTrue(value)):
 			opaque = append(opaque, name)
 		case strings.Contains(name, ".forwardedheaders.trustedips"), strings.HasSuffix(name, ".forwardedheaders.insecure") && isTrue(value):
-			c.warn(IngressKey, "ignored: forwardedHeaders of %s; the setting trusted-proxies replaces it", p.Name)
+			c.warn(warning.WrongResult, IngressKey, "ignored: forwardedHeaders of %s; the setting trusted-proxies replaces it", p.Name)
 		case strings.Contains(name, ".acme.dnschallenge"):
-			c.warn(IngressKey, "ignored: dnsChallenge of %s; set acme-email, and configure DNS-01 for the cluster: peer help tls", p.Name)
+			c.warn(warning.Unavailable, IngressKey,
+				"ignored: dnsChallenge of %s; set acme-email, and configure DNS-01 for the cluster: peer help tls", p.Name)
 		}
 	}
 	if options.enables("accesslog.filters") {
-		c.warn(IngressKey, "ignored: the filtered access log of %s; x-shoal.access_log logs all requests of a service", p.Name)
+		c.warn(warning.Incomplete, IngressKey, "ignored: the filtered access log of %s; x-shoal.access_log logs all requests of a service", p.Name)
 	}
 	c.refuseOpaque(p, opaque)
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"shoal/internal/warning"
 )
 
 // Traefik gives a request to the router with the longest rule on its entry point. The gateway gives it to the most specific route, on both
@@ -139,7 +141,8 @@ func (c *converter) compareRequest(rules []*traefikRule, ours *traefikRule, host
 	if plainOK || ours.tlsOnly && secureOK {
 		if all := slices.Concat(overHTTP, overHTTPS); path == ours.path &&
 			!slices.ContainsFunc(all, func(r *traefikRule) bool { return r.service == ours.service }) {
-			c.warn(ours.key, "router %s gets its requests, although Traefik prefers the longer rule of router %s", ours.router, all[0].router)
+			c.warn(warning.WrongResult, ours.key, "router %s gets its requests, although Traefik prefers the longer rule of router %s", ours.router,
+				all[0].router)
 		}
 		return
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/warning"
 )
 
 // An invalid stop_signal or ulimit is only a warning, because a deployed project may have one, and an unchanged project is not refused.
@@ -17,7 +18,7 @@ func (c *converter) convertStopSignal(s *service) {
 	}
 	signal, err := annotations.StopSignalOf(map[string]string{annotations.StopSignal: s.StopSignal})
 	if err != nil {
-		c.warn(key, "ignored: %q is not a signal", s.StopSignal)
+		c.warn(warning.Ignored, key, "ignored: %q is not a signal", s.StopSignal)
 		return
 	}
 	s.pod.Annotations[annotations.StopSignal] = signal
@@ -43,11 +44,11 @@ func (c *converter) convertUlimits(s *service) {
 		}
 		limit, err := annotations.ParseUlimit(entry)
 		if err != nil {
-			c.warn(key, "ignored: %v", err)
+			c.warn(warning.Ignored, key, "ignored: %v", err)
 			continue
 		}
 		if usual, bounded := usualHardLimits[name]; bounded && limit.Hard > usual && !mayRaise {
-			c.warn(key, "%s is lowered to the node's own limit, usually %d, unless cap_add has SYS_RESOURCE", name, usual)
+			c.warn(warning.Inherent, key, "%s is lowered to the node's own limit, usually %d, unless cap_add has SYS_RESOURCE", name, usual)
 		}
 		entries = append(entries, limit.String())
 	}

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -54,12 +55,13 @@ func (c *converter) checkOwner(u publicURL) bool {
 	case rival == "":
 		return true
 	case deployed:
-		c.warn(u.key, "%s reaches this service only if this project had it first, because %s; `peer why URL` shows who gets the requests",
-			address, rival)
+		c.warn(warning.Unavailable, u.key,
+			"%s reaches this service only if this project had it first, because %s; `peer why URL` shows who gets the requests", address, rival)
 	case u.route.isStrict && !c.MayShareURL:
 		c.refuse(u.key, "use another hostname, or remove the host there; --allow "+RiskSameURL+" overrides that", "%s is taken: %s", u.site, rival)
 	default:
-		c.warn(u.key, "%s will not reach this service, because %s; use another hostname, or remove the host there", address, rival)
+		c.warn(warning.Unavailable, u.key, "%s will not reach this service, because %s; use another hostname, or remove the host there", address,
+			rival)
 	}
 	return false
 }
@@ -77,8 +79,8 @@ func (c *converter) checkGatewayPort(u publicURL) bool {
 		return false
 	}
 	if holder := c.Cluster.Ports[portID(httpPort, corev1.ProtocolTCP)]; holder != "" {
-		c.warn(u.key, "%d/TCP is taken by Service %s, so http://%s does not lead here, and a CA cannot verify the hostname over HTTP",
-			httpPort, holder, u.host)
+		c.warn(warning.Unavailable, u.key,
+			"%d/TCP is taken by Service %s, so http://%s does not lead here, and a CA cannot verify the hostname over HTTP", httpPort, holder, u.host)
 	}
 	return true
 }
@@ -97,7 +99,7 @@ func (c *converter) checkGateways(u publicURL) bool {
 		if !c.isGuest(s.node) && slices.ContainsFunc(s.container.Ports, func(own corev1.ContainerPort) bool {
 			return own.HostPort == port.HostPort && own.Protocol == port.Protocol && c.isOnNodeAddress(own.HostIP)
 		}) {
-			c.warn(u.key, "%s is not served on the node of %s, which publishes port %d there", u.site, s.Name, port.HostPort)
+			c.warn(warning.Unavailable, u.key, "%s is not served on the node of %s, which publishes port %d there", u.site, s.Name, port.HostPort)
 			return false
 		}
 	}
@@ -106,7 +108,7 @@ func (c *converter) checkGateways(u publicURL) bool {
 		return true
 	}
 	if len(sites.Gateways) == 0 {
-		c.warn(u.key, "%s is not served, because no node takes visitors: each is a guest, or has the label %s",
+		c.warn(warning.Unavailable, u.key, "%s is not served, because no node takes visitors: each is a guest, or has the label %s",
 			u.site, corev1.LabelNodeExcludeBalancers)
 		return false
 	}
@@ -117,7 +119,7 @@ func (c *converter) checkGateways(u publicURL) bool {
 		}
 	}
 	if len(nodes) > 0 {
-		c.warn(u.key, "%s is not served on %s, where a process of the host or another project's pod has port %d", u.site,
+		c.warn(warning.Unavailable, u.key, "%s is not served on %s, where a process of the host or another project's pod has port %d", u.site,
 			strings.Join(nodes, ", "), port.HostPort)
 	}
 	return len(nodes) == 0
@@ -144,13 +146,14 @@ func (c *converter) checkCertificate(u publicURL) bool {
 	case sites.DefaultCovers(u.host):
 		c.note(u.key, "the default certificate covers %s; acme-email is %s", u.host, acmeState(sites))
 	case sites.ACME:
-		c.warn(u.key, "%s has no certificate, and a CA issues none for a name without a dot; after the release, run %s", u.site, create)
+		c.warn(warning.Unavailable, u.key, "%s has no certificate, and a CA issues none for a name without a dot; after the release, run %s", u.site,
+			create)
 		return false
 	case !isChecked || sites.DefaultUnknown:
 		c.note(u.key, "acme-email is not set, so the certificate must be in the Secret %s: %s", secret, create)
 	default:
-		c.warn(u.key, "%s has no certificate yet, because acme-email is not set; run `peer set acme-email ADDRESS`, or after the release %s",
-			u.site, create)
+		c.warn(warning.Unavailable, u.key,
+			"%s has no certificate yet, because acme-email is not set; run `peer set acme-email ADDRESS`, or after the release %s", u.site, create)
 		return false
 	}
 	return true

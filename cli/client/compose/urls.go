@@ -12,6 +12,7 @@ import (
 
 	"shoal/internal/order"
 	"shoal/internal/rules/visitors"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -138,7 +139,7 @@ func (c *converter) autoSite(s *service, key string) site {
 	case sites == nil && isDeployed, sites != nil && sites.DefaultUnknown && isDeployed:
 		return deployed
 	case sites == nil && c.Cluster.Claims == nil:
-		c.warn(key, "the cluster was not asked, so %s stands in for the domain of auto", offlineDomain)
+		c.warn(warning.Incomplete, key, "the cluster was not asked, so %s stands in for the domain of auto", offlineDomain)
 	case sites == nil:
 		c.refuse(key, "deploy with the role edit, or write a hostname", "you may not ask the cluster which hostnames auto may use")
 	case sites.Domain != "":
@@ -149,7 +150,7 @@ func (c *converter) autoSite(s *service, key string) site {
 		c.useAddressDomain(key, &at, label, deployed.host)
 	}
 	if isDeployed && deployed.host != at.host {
-		c.warn(key, "the hostname of auto changes from %s to %s", deployed.host, at.host)
+		c.warn(warning.Surprise, key, "the hostname of auto changes from %s to %s", deployed.host, at.host)
 	}
 	return at
 }

@@ -16,6 +16,7 @@ import (
 
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/onewriter"
+	"shoal/internal/warning"
 )
 
 const (
@@ -67,7 +68,8 @@ func (c *converter) isJob(s *service) bool {
 		return true
 	case policy != types.RestartPolicyNo && policy != types.RestartPolicyOnFailure || needed || s.isServer() || s.NetworkMode == "host":
 	case s.wasJob():
-		c.warn(s.key("restart"), "the service is taken as one-shot, as it is deployed; set `x-shoal.job` to true, or to false if it keeps running")
+		c.warn(warning.Surprise, s.key("restart"),
+			"the service is taken as one-shot, as it is deployed; set `x-shoal.job` to true, or to false if it keeps running")
 		return true
 	}
 	return false
@@ -93,7 +95,7 @@ func (c *converter) convertRestart(s *service) {
 		return
 	}
 	if retries != nil {
-		c.warn(s.key("restart"), "the limit of %d attempts is ignored, unless you set `x-shoal: {job: true}`", *retries)
+		c.warn(warning.WrongResult, s.key("restart"), "the limit of %d attempts is ignored, unless you set `x-shoal: {job: true}`", *retries)
 	}
 	s.pod.Annotations[annotations.OnExit] = annotations.ExitCompletes
 	if s.isServer() {
@@ -167,7 +169,7 @@ func (c *converter) dependencies(s *service) []annotations.Dependency {
 		}
 		// compose-go sets restart for links too.
 		if on.Restart && len(s.Links) == 0 {
-			c.warn(s.key("depends_on."+name+".restart"), "ignored: a service restarts only if it changes itself")
+			c.warn(warning.Ignored, s.key("depends_on."+name+".restart"), "ignored: a service restarts only if it changes itself")
 		}
 		dependency := annotations.Dependency{
 			Kind: annotations.Deployment, Name: other.workload, Optional: !on.Required,
@@ -179,7 +181,7 @@ func (c *converter) dependencies(s *service) []annotations.Dependency {
 			dependency.Kind = annotations.DaemonSet
 		}
 		if on.Condition == types.ServiceConditionHealthy && other.image.Reference != "" && other.container.ReadinessProbe == nil && !other.job {
-			c.warn(s.key("depends_on."+name), "%s has no health check, so it counts as healthy as soon as it runs", name)
+			c.warn(warning.WrongResult, s.key("depends_on."+name), "%s has no health check, so it counts as healthy as soon as it runs", name)
 		}
 		all = append(all, dependency)
 	}
@@ -193,7 +195,8 @@ func (s *service) update() types.UpdateConfig {
 func (c *converter) minReady(s *service) int32 {
 	update := s.update()
 	if action := update.FailureAction; action != "" && action != "rollback" {
-		c.warn(s.key("deploy.update_config.failure_action"), "ignored: a failed release is rolled back as a whole, except with --no-rollback")
+		c.warn(warning.Ignored, s.key("deploy.update_config.failure_action"),
+			"ignored: a failed release is rolled back as a whole, except with --no-rollback")
 	}
 	return min(cmp.Or(seconds(&update.Monitor, 0), minReadySeconds), progressDeadline/2)
 }

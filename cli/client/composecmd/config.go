@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"shoal/cli/client/compose/load"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 )
 
 type configCommand struct {
@@ -54,8 +54,8 @@ func (c *configCommand) Run(ctx context.Context, flags *Selection, std stdio.Str
 	options.Profiles = flags.Profile
 	options.Enable = c.Names
 	loaded, warnings, err := load.Project(ctx, options)
-	for _, warning := range warnings {
-		fmt.Fprintln(std.Err, "warning:", stdio.Plain(warning))
+	for _, text := range warnings {
+		warning.Relayed.Printf(std.Err, "%s", stdio.Plain(text))
 	}
 	if err != nil || c.Quiet {
 		return err

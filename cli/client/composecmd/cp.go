@@ -21,6 +21,7 @@ import (
 	"shoal/internal/filecopy"
 	"shoal/internal/podexec"
 	"shoal/internal/rules/composepod"
+	"shoal/internal/warning"
 )
 
 type cpCommand struct {
@@ -96,7 +97,7 @@ func (c *cpCommand) copyStopped(ctx context.Context, p *project, s *service, std
 	_, destination := splitPath(c.Destination)
 	spec := &s.template.Spec
 	if from, source := splitPath(c.Source); from != "" && !isInVolume(spec, source) {
-		p.say("warning: %s is not running, so files outside its volumes are those of its image", s.name)
+		p.say("%s", warning.Inherent.Linef("%s is not running, so files outside its volumes are those of its image", s.name))
 	} else if from == "" && !isInVolume(spec, destination) && !isInVolume(spec, path.Join(destination, filepath.Base(source))) {
 		return fmt.Errorf("service %s is not running, and %s is in none of its volumes, so the files would be lost", s.name, destination)
 	}
@@ -163,7 +164,7 @@ func (c *cpCommand) download(ctx context.Context, p *project, pod *corev1.Pod, p
 	if c.Archive && os.Geteuid() == 0 {
 		owner = archive.KeepOwner
 	} else if c.Archive {
-		fmt.Fprintln(std.Err, "warning: --archive is ignored, because only root can keep the owners; copy to - for an archive that has them")
+		warning.WrongResult.Printf(std.Err, "--archive is ignored, because only root can keep the owners; copy to - for an archive that has them")
 	}
 	return p.download(ctx, pod, "", request, func(tarball io.Reader) error {
 		return filecopy.Unpack(tarball, filecopy.Local{}, c.Destination, owner)

@@ -18,6 +18,7 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/onewriter"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -264,7 +265,7 @@ func (p *project) stop(ctx context.Context, services []*service, timeout *int) e
 	for _, s := range services {
 		if s.kind == annotations.Job {
 			if len(s.live()) > 0 {
-				p.say("warning: %s is a one-shot service, and runs to its end", s.name)
+				p.say("%s", warning.Surprise.Linef("%s is a one-shot service, and runs to its end", s.name))
 			}
 			continue
 		}

@@ -19,6 +19,7 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/internal/podexec"
 	"shoal/internal/rules/composepod"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 	"shoal/placement"
 )
@@ -202,7 +203,7 @@ func (p *project) attend(ctx context.Context, pod *corev1.Pod, s session, copies
 	state := stateOf(pod)
 	if remove {
 		if err := p.remove(ctx, pod); err != nil {
-			p.say("warning: %v", err)
+			p.say("%s", warning.Cost.Linef("%v", err))
 		}
 	}
 	if state.exitCode != 0 {
@@ -214,7 +215,7 @@ func (p *project) attend(ctx context.Context, pod *corev1.Pod, s session, copies
 // abort deletes a pod after an error or an interrupt.
 func (p *project) abort(ctx context.Context, pod *corev1.Pod, cause error) error {
 	if err := p.remove(ctx, pod); err != nil {
-		p.say("warning: %v", err)
+		p.say("%s", warning.Cost.Linef("%v", err))
 	}
 	if ctx.Err() != nil {
 		return &ExitError{Code: exitInterrupted}

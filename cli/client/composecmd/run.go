@@ -18,6 +18,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/rules/composepod"
+	"shoal/internal/warning"
 )
 
 type runCommand struct {
@@ -153,8 +154,8 @@ func (c *runCommand) start(ctx context.Context, p *project, oneOff *compose.OneO
 			return err
 		}
 	}
-	for _, note := range oneOff.Notes {
-		p.say("warning: %s", note)
+	for _, text := range oneOff.Warnings {
+		p.say("%s", warning.Relayed.Linef("%s", text))
 	}
 	if p.dryRun {
 		p.say("Creating pod %s", oneOff.Pod.Name)

@@ -19,6 +19,7 @@ import (
 	"shoal/cli/client/podstream"
 	"shoal/cli/client/stdio"
 	"shoal/internal/podexec"
+	"shoal/internal/warning"
 )
 
 // terminalFlags are shared by exec and run.
@@ -47,7 +48,7 @@ func (f terminalFlags) session(std stdio.Streams) session {
 		s.terminal, _ = s.in.(*os.File)
 		s.errOut = nil
 	} else if f.TTY {
-		fmt.Fprintln(std.Err, "warning: --tty is ignored, because the input or the output is not a terminal")
+		warning.Ignored.Printf(std.Err, "--tty is ignored, because the input or the output is not a terminal")
 	}
 	return s
 }

@@ -22,6 +22,7 @@ import (
 
 	"shoal/cli/client/stdio"
 	"shoal/internal/rules/expiry"
+	"shoal/internal/warning"
 )
 
 const (
@@ -39,7 +40,7 @@ func (s *Source) CheckExpiry(raw clientcmdapi.Config, contextName string, config
 		return nil
 	}
 	if c.foreign && s.Warn != nil {
-		s.Warn(stdio.Plain(fmt.Sprintf("the user entry %q in %s has a certificate of another CA than the context's cluster. "+
+		s.Warn(stdio.Plain(warning.Unavailable.Textf("the user entry %q in %s has a certificate of another CA than the context's cluster. "+
 			"If kubeconfigs with equal entry names were merged, issue them with `peer access add` or `peer kubeconfig --name CLUSTER`",
 			c.entry, c.file)))
 	}
@@ -51,7 +52,7 @@ func (s *Source) CheckExpiry(raw clientcmdapi.Config, contextName string, config
 		return errors.New(c.describe(now))
 	}
 	if s.Warn != nil && (now.After(expiry.ClientNotice(c.leaf)) || c.caExpiring(now)) {
-		s.Warn(c.describe(now))
+		s.Warn(warning.Unavailable.Textf("%s", c.describe(now)))
 	}
 	return nil
 }

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"shoal/internal/rules/imagename"
+	"shoal/internal/warning"
 )
 
 // Client reaches the registry of one cluster at the address of its API, with the credentials of a kubeconfig.
@@ -73,8 +74,8 @@ func (t toServer) RoundTrip(request *http.Request) (*http.Response, error) {
 	if response != nil {
 		response.Request = request                                             // relative locations resolve against it
 		warnings, _ := utilnet.ParseWarningHeaders(response.Header["Warning"]) // malformed ones are dropped
-		for _, warning := range warnings {
-			t.say("warning: %s", warning.Text)
+		for _, header := range warnings {
+			t.say("%s", warning.Relayed.Linef("%s", header.Text))
 		}
 	}
 	return response, err

@@ -19,6 +19,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/rules/imagename"
+	"shoal/internal/warning"
 )
 
 // PushCommand is `peer image push`.
@@ -189,7 +190,7 @@ func storeLogin(dir string, login Login) error {
 // explainTrust saves the CA where Docker Desktop looks for it. The directories of the other tools need root.
 func explainTrust(dir string, login Login, std stdio.Streams) error {
 	if login.NameMismatch {
-		fmt.Fprintf(std.Err, "warning: the peers' certificates do not cover %s, so tools will refuse it: set ui-host or api-names\n", login.Host)
+		warning.Unavailable.Printf(std.Err, "the peers' certificates do not cover %s, so tools will refuse it: set ui-host or api-names", login.Host)
 	}
 	if len(login.CA) == 0 {
 		return nil

@@ -24,6 +24,7 @@ import (
 	"shoal/cli/client/up"
 	"shoal/internal/logapi"
 	"shoal/internal/moment"
+	"shoal/internal/warning"
 	"shoal/peer/diagnose/answer"
 )
 
@@ -166,7 +167,7 @@ func (c *command) search(ctx context.Context, args []string, std stdio.Streams) 
 		return err
 	}
 	if !c.allNamespaces {
-		if options.Namespace, err = c.namespace(ctx, func(text string) { fmt.Fprintln(std.Err, "warning:", text) }); err != nil {
+		if options.Namespace, err = c.namespace(ctx, func(text string) { warning.Relayed.Printf(std.Err, "%s", text) }); err != nil {
 			return err
 		}
 	}
@@ -196,7 +197,7 @@ func (c *command) namespace(ctx context.Context, warn func(string)) (string, err
 		return "", err
 	}
 	if warn != nil && c.flags.Changed("namespace") && *c.cluster.Namespace == "" {
-		warn("--namespace is empty, perhaps from an unset variable, so its default applies")
+		warn(warning.Surprise.Textf("--namespace is empty, perhaps from an unset variable, so its default applies"))
 	}
 	cluster := &connect.Cluster{Config: config, Context: cmp.Or(*c.cluster.Context, raw.CurrentContext), Namespace: ofKubeconfig}
 	location, err := (&up.Project{Namespace: *c.cluster.Namespace, Stage: cmp.Or(c.preview.Stage, c.stage)}).Locate(ctx, cluster, warn)

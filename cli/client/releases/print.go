@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -38,8 +39,8 @@ func PrintPlan(w io.Writer, plan *releaseapi.Result) {
 	if unchanged := len(plan.Changes) - len(changes); unchanged > 0 {
 		fmt.Fprintf(&text, "  %d unchanged\n", unchanged)
 	}
-	for _, warning := range plan.Warnings {
-		fmt.Fprintf(&text, "warning: %s\n", warning)
+	for _, line := range plan.Warnings {
+		warning.Relayed.Printf(&text, "%s", line)
 	}
 	fmt.Fprint(w, printable(text.String()))
 }
@@ -59,9 +60,9 @@ func details(change releaseapi.Change) []string {
 
 // PrintNewWarnings writes the warnings of a commit that its plan did not have.
 func PrintNewWarnings(w io.Writer, plan, result *releaseapi.Result) {
-	for _, warning := range result.Warnings {
-		if !slices.Contains(plan.Warnings, warning) {
-			fmt.Fprintln(w, printable("warning: "+warning))
+	for _, line := range result.Warnings {
+		if !slices.Contains(plan.Warnings, line) {
+			fmt.Fprintln(w, printable(warning.Relayed.Linef("%s", line)))
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -86,8 +87,8 @@ func PrintProgress(w io.Writer) func(Progress) {
 			printer.once("  " + StillWaiting)
 		}
 		if p.State == releaseapi.Good || p.State == releaseapi.Removed {
-			for _, warning := range p.Warnings {
-				printer.once("warning: " + warning)
+			for _, text := range p.Warnings {
+				printer.once(warning.Relayed.Linef("%s", text))
 			}
 		}
 	}

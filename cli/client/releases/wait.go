@@ -11,6 +11,7 @@ import (
 
 	"shoal/internal/logapi"
 	"shoal/internal/sleep"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -117,8 +118,8 @@ func (e *FailedError) Error() string {
 	if r.Message != "" {
 		lines = append(lines, r.Message)
 	}
-	for _, warning := range r.Warnings {
-		lines = append(lines, "warning: "+warning)
+	for _, text := range r.Warnings {
+		lines = append(lines, warning.Relayed.Linef("%s", text))
 	}
 	return printable(strings.Join(lines, "\n"))
 }

@@ -20,6 +20,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"shoal/cli/client/connect"
+	"shoal/internal/warning"
 	"shoal/peer/health/problems"
 	"shoal/peer/wire/adminapi"
 	"shoal/peer/wire/setting"
@@ -49,7 +50,7 @@ func (r *run) connect(ctx context.Context, k *kubeconfig) error {
 	}
 	for _, problem := range status.Problems {
 		if r.restoring == nil || !strings.Contains(problem, problems.LostImages.Phrase) { // they are restored next
-			r.print(r.std.Err, "Warning: "+first.target.String()+": "+problem)
+			r.print(r.std.Err, warning.Failed.Sentencef("%s: %s", first.target.String(), problem))
 		}
 	}
 	nodes := slices.DeleteFunc(status.Peers, adminapi.PeerStatus.Gone)

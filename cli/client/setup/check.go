@@ -13,6 +13,7 @@ import (
 	"shoal/cli/client/setup/hostcheck"
 	"shoal/cli/client/setup/remote"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/adminapi"
 )
 
@@ -74,8 +75,8 @@ func (r *run) checkHosts(ctx context.Context, kubeconfig *kubeconfig) ([]string,
 	if err == nil && !r.NoPortCheck {
 		err = r.checkPorts(ctx, members)
 	}
-	for _, warning := range warnings {
-		r.print(r.std.Err, "Warning: "+warning)
+	for _, text := range warnings {
+		r.print(r.std.Err, warning.Relayed.Sentencef("%s", text))
 	}
 	return warnings, err
 }

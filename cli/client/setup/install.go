@@ -12,6 +12,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/setup/remote"
 	"shoal/internal/sleep"
+	"shoal/internal/warning"
 	"shoal/peer/wire/adminapi"
 	"shoal/peer/wire/setting"
 )
@@ -219,7 +220,7 @@ func (r *run) awaitSettled(ctx context.Context, check func() (bool, error)) erro
 		return sleep.Unless(done, reason), err
 	})
 	if errors.Is(err, sleep.ErrTimeout) {
-		r.print(r.std.Err, "Warning: "+reason+", and may not tolerate a failure yet: watch `peer status`")
+		r.print(r.std.Err, warning.Incomplete.Sentencef("%s, and may not tolerate a failure yet: watch `peer status`", reason))
 		return nil
 	}
 	return err

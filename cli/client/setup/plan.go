@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shoal/cli/client/setup/hostcheck"
+	"shoal/internal/warning"
 	"shoal/peer/wire/adminapi"
 )
 
@@ -126,7 +127,7 @@ func checkReports(hosts []*host, members []adminapi.PeerStatus) (warnings []stri
 			failures = append(failures, h.failure(errors.New(problem)))
 		}
 		for _, note := range notes {
-			warnings = append(warnings, h.target.String()+": "+note)
+			warnings = append(warnings, warning.Unavailable.Textf("%s: %s", h.target.String(), note))
 		}
 	}
 	return warnings, errors.Join(failures...)

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 )
 
 // Replace makes a directory an exact copy of the archive that write produces, once that copy is complete. The files that the archive lacks are
@@ -40,7 +41,7 @@ func Replace(dir string, std stdio.Streams, write func(io.Writer) error) error {
 	}
 	switch left, err := removeReplaced(old, dir); {
 	case err != nil:
-		fmt.Fprintf(std.Err, "Warning: some of the former files remain in %s: %v\n", old, err)
+		fmt.Fprintln(std.Err, warning.Cost.Sentencef("some of the former files remain in %s: %v", old, err))
 	case left > 0:
 		fmt.Fprintf(std.Err, "The claim lacks %d of the former files. They are now in %s.\n", left, old)
 	}

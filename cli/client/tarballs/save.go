@@ -17,6 +17,7 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/internal/archive"
 	"shoal/internal/atomicfile"
+	"shoal/internal/warning"
 )
 
 // Save stores the archive that write produces: on standard output for "-", in a file if the target's name is that of an archive, and otherwise
@@ -86,10 +87,11 @@ func saveDirectory(dir string, std stdio.Streams, write func(io.Writer) error) e
 		return errors.Join(err, os.RemoveAll(partial))
 	}
 	if system.lostOwners {
-		fmt.Fprintln(std.Err, "Warning: only root keeps the owners of the files in a directory. A .tar file keeps them for every user.")
+		fmt.Fprintln(std.Err,
+			warning.Inherent.Sentencef("only root keeps the owners of the files in a directory. A .tar file keeps them for every user."))
 	}
 	if system.warning != "" {
-		fmt.Fprintf(std.Err, "Warning: %s. A .tar file keeps them.\n", system.warning)
+		fmt.Fprintln(std.Err, warning.Relayed.Sentencef("%s. A .tar file keeps them.", system.warning))
 	}
 	return nil
 }

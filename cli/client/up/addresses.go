@@ -15,6 +15,7 @@ import (
 
 	"shoal/cli/client/stdio"
 	"shoal/internal/sleep"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -48,7 +49,7 @@ func (d *deployment) reportAddresses(ctx context.Context, out io.Writer, release
 		return sleep.Unless(d.images == nil || !slices.ContainsFunc(services, pending), "a Service has no address"), nil
 	})
 	if listErr != nil {
-		fmt.Fprintln(out, "warning: the published ports were not checked:", stdio.Plain(listErr.Error()))
+		warning.Incomplete.Printf(out, "the published ports were not checked: %s", stdio.Plain(listErr.Error()))
 		return nil
 	}
 	var problems []error
@@ -107,6 +108,6 @@ func (d *deployment) reportConflicts(ctx context.Context, out io.Writer, release
 	}
 	slices.Sort(lines)
 	for _, line := range slices.Compact(lines) {
-		fmt.Fprintln(out, "warning:", stdio.Plain(line))
+		warning.Failed.Printf(out, "%s", stdio.Plain(line))
 	}
 }

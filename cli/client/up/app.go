@@ -17,6 +17,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -157,7 +158,8 @@ func (a *App) CheckOrigin(ctx context.Context, std stdio.Streams) error {
 	}
 	std.Out = std.Err
 	if a.Unreadable != nil {
-		fmt.Fprintln(std.Err, "warning: profiles and dependencies do not apply, because the files cannot be read:", stdio.Plain(a.Unreadable.Error()))
+		warning.Incomplete.Printf(std.Err, "profiles and dependencies do not apply, because the files cannot be read: %s",
+			stdio.Plain(a.Unreadable.Error()))
 	}
 	return a.flags.checkOrigin(ctx, std, a.target, cmp.Or(a.Files, namedProject(a.target.id)))
 }

@@ -19,6 +19,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/images"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 )
 
 // preferPublished turns services with both image and build into services that pull, where Compose would pull.
@@ -62,7 +63,7 @@ func (s *imageSet) isPublished(ctx context.Context, service types.ServiceConfig)
 	defer cancel()
 	_, err := s.registry.Inspect(ctx, service.Image, s.platforms...)
 	if err != nil {
-		fmt.Fprintln(s.std.Err, "warning:", stdio.Plain(fmt.Sprintf("%s is built, because its image cannot be pulled: %v", service.Name, err)))
+		warning.Cost.Printf(s.std.Err, "%s", stdio.Plain(fmt.Sprintf("%s is built, because its image cannot be pulled: %v", service.Name, err)))
 	}
 	return err == nil
 }
@@ -167,7 +168,7 @@ func (s *imageSet) build(ctx context.Context, service types.ServiceConfig) (entr
 		return last, nil
 	case s.flags.NoBuild:
 		if s.lost(ctx, last) {
-			fmt.Fprintf(s.std.Err, "warning: the registry has lost the image of %s, which nodes may need: leave out --no-build\n", service.Name)
+			warning.Unavailable.Printf(s.std.Err, "the registry has lost the image of %s, which nodes may need: leave out --no-build", service.Name)
 		}
 		return last, nil
 	case len(platforms) == 0:

@@ -11,6 +11,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/compose/load"
 	"shoal/internal/rules/delivery"
+	"shoal/internal/warning"
 )
 
 // warnOfWithheldFiles names the files that a stage must not get, and that its build can copy. Only the Dockerfile decides whether the image
@@ -24,8 +25,8 @@ func (s *imageSet) warnOfWithheldFiles(ctx context.Context, service types.Servic
 			}
 			finding := compose.Finding{
 				Severity: compose.Warning, Key: "services." + service.Name + ".build",
-				Message: fmt.Sprintf("the build context has %s, which belongs to the project or to another stage; if the Dockerfile copies "+
-					"that file, the image exposes it", name),
+				Message: warning.Exposure.Textf("the build context has %s, which belongs to the project or to another stage; if the Dockerfile "+
+					"copies that file, the image exposes it", name),
 				Remedy: "move the file out of " + s.relative(local.Dir),
 			}
 			if local.IgnoreFile != "" {

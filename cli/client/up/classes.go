@@ -14,6 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -111,7 +112,7 @@ func (d *deployment) checkClasses(ctx context.Context, out io.Writer, waits bool
 		if certain && use.blocks {
 			refusals = append(refusals, line)
 		} else {
-			fmt.Fprintln(out, "warning:", line)
+			warning.Unavailable.Printf(out, "%s", line)
 		}
 	}
 	if len(refusals) > 0 {

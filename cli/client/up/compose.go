@@ -9,6 +9,7 @@ import (
 	"shoal/cli/client/compose/load"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -21,7 +22,7 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 	}
 	in := compose.Input{Project: project, Namespace: c.Namespace, TimeoutSeconds: c.timeoutSeconds()}
 	if c.Output == outputYAML {
-		fmt.Fprintln(std.Err, "warning: no image was built or inspected, so the digests, volumes, ports and health checks of images are missing")
+		warning.Incomplete.Printf(std.Err, "no image was built or inspected, so the digests, volumes, ports and health checks of images are missing")
 		return d.adopt(compose.Convert(in))
 	}
 	if err := c.checkOrigin(ctx, std, d.target, project); err != nil {
@@ -115,8 +116,8 @@ func (c *Command) loadCompose(ctx context.Context, source *connect.Source, std s
 	}
 	var warnings []string
 	project, d.variables, warnings, err = load.WithVariables(ctx, *options)
-	for _, warning := range warnings {
-		fmt.Fprintln(std.Err, "warning:", stdio.Plain(warning))
+	for _, text := range warnings {
+		warning.Relayed.Printf(std.Err, "%s", stdio.Plain(text))
 	}
 	switch lacks := err != nil && (load.LacksVariables(err, warnings) || load.LacksEnvFile(err)); {
 	case err == nil:

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 )
 
 // The values of --allow.
@@ -31,7 +32,7 @@ func (p *Project) consent(ctx context.Context, std stdio.Streams, risk, reason, 
 	if p.DryRun && !slices.Contains(p.Allow, risk) {
 		reason += "; with --yes, that needs --allow " + risk
 	}
-	fmt.Fprintln(std.Out, "warning:", reason)
+	warning.Accepted.Printf(std.Out, "%s", reason)
 	if p.DryRun || slices.Contains(p.Allow, risk) {
 		return nil
 	}

@@ -19,6 +19,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/rules/localvolume"
+	"shoal/internal/warning"
 	"shoal/peer/wire/adminapi"
 	"shoal/peer/wire/backupplan"
 	"shoal/peer/wire/releaseapi"
@@ -29,7 +30,7 @@ func (d *deployment) checkData(ctx context.Context, out io.Writer, revision int)
 	claims, err := d.api.CoreV1().PersistentVolumeClaims(d.namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		if !apierrors.IsForbidden(err) {
-			fmt.Fprintln(out, "warning: the volumes were not checked:", stdio.Plain(err.Error()))
+			warning.Incomplete.Printf(out, "the volumes were not checked: %s", stdio.Plain(err.Error()))
 		}
 		return nil
 	}
@@ -41,7 +42,7 @@ func (d *deployment) checkData(ctx context.Context, out io.Writer, revision int)
 			continue
 		}
 		if loss == nil {
-			fmt.Fprintln(out, "warning:", stdio.Plain(growth))
+			warning.Failed.Printf(out, "%s", stdio.Plain(growth))
 		} else {
 			losses = append(losses, errors.New(stdio.Plain(loss.Message)+". "+localvolume.Remedy(d.namespace+"/"+claim.Name)))
 		}
@@ -165,7 +166,7 @@ func (t *target) printBackupsOfCreated(ctx context.Context, out io.Writer, plan 
 	}
 	for _, claim := range claims {
 		if taken, command := lastBackup(status, claim); command != "" {
-			fmt.Fprintf(out, "warning: claim %s is created without the data of its backup from %s. To use that data, first run: %s\n",
+			warning.LostData.Printf(out, "claim %s is created without the data of its backup from %s. To use that data, first run: %s",
 				claim, taken, command)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"shoal/cli/client/images"
 	"shoal/cli/client/stdio"
 	"shoal/internal/rules/delivery"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -115,8 +116,9 @@ func (all *deliveries) stamp(manifest *releaseapi.Manifest) error {
 	return err
 }
 
-func (all *deliveries) warn(key, message string) {
-	if finding := (compose.Finding{Severity: compose.Warning, Key: key, Message: message}); !slices.Contains(all.findings, finding) {
+func (all *deliveries) warn(class warning.Class, key, message string) {
+	finding := compose.Finding{Severity: compose.Warning, Key: key, Message: class.Textf("%s", message)}
+	if !slices.Contains(all.findings, finding) {
 		all.findings = append(all.findings, finding)
 	}
 }
@@ -137,8 +139,8 @@ func (all *deliveries) offer(ctx context.Context, service string, use delivery.U
 		offer.Size = all.images.project.Paths[upload.source].Size + int64(len(names))*blockSize
 		if offer.Files, err = load.Classify(ctx, all.images.project.WorkingDir, upload.source, names); err != nil {
 			offer.Guessed = true
-			all.warn(key, fmt.Sprintf("Git cannot tell which files of %s are data, so a new file that you delete leaves the volume "+
-				"unless a service has written there: %v", upload.name, err))
+			all.warn(warning.LostData, key, fmt.Sprintf("Git cannot tell which files of %s are data, so a new file that you delete leaves the "+
+				"volume unless a service has written there: %v", upload.name, err))
 		}
 	case delivery.ImageOf(use.Source) != "": // deployed earlier, and not this machine's
 		return nil
@@ -151,13 +153,13 @@ func (all *deliveries) offer(ctx context.Context, service string, use delivery.U
 		all.recall(ctx, use, upload)
 	}
 	if differs && all.oneOff && all.planner.Last(use).Checkout != offer.Checkout {
-		fmt.Fprintf(all.std.Err, "warning: the command sees the deployed files in the claim %s, not this directory's: "+
-			"they came from another checkout, which `run` never overwrites; `peer up` delivers yours\n", use.Claim)
+		warning.WrongResult.Printf(all.std.Err, "the command sees the deployed files in the claim %s, not this directory's: "+
+			"they came from another checkout, which `run` never overwrites; `peer up` delivers yours", use.Claim)
 		return nil
 	}
 	deletions, kept := all.planner.Offer(use, offer).Lines(upload.name)
 	for _, line := range deletions {
-		all.warn(key, line)
+		all.warn(warning.Surprise, key, line)
 	}
 	if kept != "" {
 		all.findings = append(all.findings, compose.Finding{Key: key, Message: kept})

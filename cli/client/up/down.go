@@ -17,6 +17,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -70,7 +71,8 @@ func (c *DownCommand) Run(ctx context.Context, source *connect.Source, std stdio
 func (c *DownCommand) prepareRemoval(ctx context.Context, std stdio.Streams, t *target) error {
 	err := t.leavePins(ctx, c.editPins)
 	if err != nil && (c.MayBeAbsent || !apierrors.IsForbidden(err)) {
-		fmt.Fprintln(std.Out, "warning: the next release resolves the tags again, because their pins were not saved:", stdio.Plain(err.Error()))
+		warning.WrongResult.Printf(std.Out, "the next release resolves the tags again, because their pins were not saved: %s",
+			stdio.Plain(err.Error()))
 	}
 	if c.confirmed == nil {
 		return nil
@@ -155,7 +157,7 @@ func (c *DownCommand) request(ctx context.Context, std stdio.Streams, t *target)
 	request := releaseapi.Request{Remove: true, RemoveClaims: c.Volumes || c.AllVolumes, RemoveAllClaims: c.AllVolumes}
 	project, err := c.presentProject(ctx, t)
 	if err != nil && request.RemoveClaims {
-		fmt.Fprintln(std.Out, "warning: the deployed revision decides which volumes are deleted, because the files cannot be read:",
+		warning.LostData.Printf(std.Out, "the deployed revision decides which volumes are deleted, because the files cannot be read: %s",
 			stdio.Plain(err.Error()))
 	}
 	if t.id.Dir != "" {

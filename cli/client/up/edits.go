@@ -14,6 +14,7 @@ import (
 	"shoal/cli/client/compose/load"
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -29,7 +30,7 @@ func (a *App) WithEdits(ctx context.Context, std stdio.Streams, services []strin
 	defer func() { _ = d.images.close() }() // only temporary files
 	edited, err := c.prepareEdits(ctx, std, a.Files, services, d)
 	if err != nil {
-		fmt.Fprintln(std.Err, "warning: edits of mounted files are not delivered:", stdio.Plain(err.Error()))
+		warning.WrongResult.Printf(std.Err, "edits of mounted files are not delivered: %s", stdio.Plain(err.Error()))
 	}
 	if err != nil || len(edited) == 0 {
 		return handle(nil)

@@ -17,6 +17,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/textfile"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 )
 
@@ -149,7 +150,7 @@ func (c *EnvSetCommand) Run(ctx context.Context, source *connect.Source, std std
 	}
 	return s.change(ctx, std, func(values variables.Stored) error {
 		for _, line := range values.Outdated(given) {
-			fmt.Fprintln(std.Err, "warning:", stdio.Plain(line))
+			warning.Relayed.Printf(std.Err, "%s", stdio.Plain(line))
 		}
 		maps.Copy(values, given)
 		return variables.Check(given)
@@ -201,7 +202,7 @@ func (c *EnvUnsetCommand) Run(ctx context.Context, source *connect.Source, std s
 	return s.change(ctx, std, func(values variables.Stored) error {
 		for _, name := range c.Names {
 			if _, has := values[name]; !has {
-				fmt.Fprintln(std.Err, "warning:", stdio.Plain(name), "is not stored")
+				warning.Ignored.Printf(std.Err, "%s is not stored", stdio.Plain(name))
 			}
 			values.Unset(name)
 		}

@@ -17,6 +17,7 @@ import (
 	"shoal/cli/client/compose/load"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 )
 
@@ -117,8 +118,8 @@ func (s *variableStore) readImport(name string, role load.Role, std stdio.Stream
 		return readSecretFile(in, name, role.Secrets)
 	}
 	values, warnings, err := load.ParseEnv(in, name, os.Environ(), s.stage)
-	for _, warning := range warnings {
-		fmt.Fprintln(std.Err, "warning:", stdio.Plain(warning))
+	for _, text := range warnings {
+		warning.Relayed.Printf(std.Err, "%s", stdio.Plain(text))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w; nothing was changed", err)

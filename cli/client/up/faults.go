@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/diagnose/answer"
 	"shoal/peer/wire/releaseapi"
 )
@@ -53,7 +54,7 @@ func (d *deployment) reportFaults(ctx context.Context, out io.Writer, release *r
 	}
 	faults, _ := d.faults(ctx)
 	for _, text := range faultWarnings(faults, d.served, d.namespace) {
-		fmt.Fprintln(out, "warning:", stdio.Plain(d.variables.Redact(text)))
+		warning.Relayed.Printf(out, "%s", stdio.Plain(d.variables.Redact(text)))
 	}
 }
 
@@ -67,7 +68,7 @@ func faultWarnings(faults []answer.Fault, served []releaseapi.Ref, namespace str
 		if isNew && fault.Reason == answer.ReasonServerErrors {
 			text += fmt.Sprintf(" The previous version had no such errors; `peer undo -n %s` returns to it.", namespace)
 		}
-		warnings = append(warnings, text)
+		warnings = append(warnings, warning.Failed.Textf("%s", text))
 	}
 	return warnings
 }

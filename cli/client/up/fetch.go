@@ -15,6 +15,7 @@ import (
 	"shoal/cli/client/compose/load"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 )
 
 // PullOptions are the flags of `peer compose pull`.
@@ -37,13 +38,13 @@ func (c *Command) PullImages(ctx context.Context, source *connect.Source, std st
 	var failures error
 	err := c.chooseImages(ctx, source, std, func(s *imageSet) error {
 		if failures = s.pull(ctx, options); failures != nil && options.IgnoreFailures {
-			fmt.Fprintln(std.Err, "warning:", failures)
+			warning.Failed.Printf(std.Err, "%v", failures)
 			failures = nil
 		}
 		return nil
 	})
 	if failed, is := errors.AsType[copyError](err); is {
-		fmt.Fprintln(std.Err, "warning:", stdio.Plain(failed.Error()+"; continuing as with --copy-images=none"))
+		warning.Unavailable.Printf(std.Err, "%s", stdio.Plain(failed.Error()+"; continuing as with --copy-images=none"))
 		c.CopyImages = copyNone
 		return c.PullImages(ctx, source, std, options)
 	}
@@ -70,8 +71,8 @@ func (c *Command) chooseImages(ctx context.Context, source *connect.Source, std 
 		return err
 	}
 	project, warnings, err := load.Project(ctx, options)
-	for _, warning := range warnings {
-		fmt.Fprintln(std.Err, "warning:", stdio.Plain(warning))
+	for _, text := range warnings {
+		warning.Relayed.Printf(std.Err, "%s", stdio.Plain(text))
 	}
 	if err != nil {
 		return err
@@ -176,7 +177,7 @@ func (s *imageSet) buildChosen(ctx context.Context, options BuildOptions) error 
 		return err
 	}
 	if len(s.resolved) == 0 {
-		fmt.Fprintln(s.std.Err, "warning: there is no service to build")
+		warning.Ignored.Printf(s.std.Err, "there is no service to build")
 	}
 	for key := range s.resolved { // of a service with both `image` and `build`, the last command decides
 		service := s.project.Services[strings.TrimPrefix(key, buildKey(""))]

@@ -8,6 +8,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/images"
 	"shoal/internal/rules/annotations"
+	"shoal/internal/warning"
 )
 
 func ownerFunc(modes compose.Modes, owners *compose.Owners) func(fs.FileInfo, uint32) annotations.Owner {
@@ -47,8 +48,9 @@ func (s *imageSet) keepOwner() {
 	if owners.HasOpenUmask() && len(s.project.Paths)+len(s.project.ServicesWithBuild()) > 0 {
 		s.findings = append(s.findings, compose.Finding{
 			Severity: compose.Warning, Key: "files",
-			Message: "this checkout has the umask 000; mounted files get the modes of the umask 022, but a build copies world-writable files",
-			Remedy:  "check out with the umask 022 (`peer help ci gitlab`)",
+			Message: warning.Surprise.Textf("this checkout has the umask 000; mounted files get the modes of the umask 022, but a build copies " +
+				"world-writable files"),
+			Remedy: "check out with the umask 022 (`peer help ci gitlab`)",
 		})
 	}
 }

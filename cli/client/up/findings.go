@@ -8,6 +8,7 @@ import (
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 )
 
 // printFindings prints the notes and warnings. Scripts search for a key, so only a terminal gets merged lines.
@@ -21,7 +22,7 @@ func printFindings(out io.Writer, findings []compose.Finding) {
 		case finding.Severity == compose.Note:
 			fmt.Fprintln(out, "note:", stdio.Plain(finding.String()))
 		case finding.Severity == compose.Warning:
-			fmt.Fprintln(out, "warning:", stdio.Plain(finding.String()))
+			warning.Relayed.Printf(out, "%s", stdio.Plain(finding.String()))
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"shoal/cli/client/git"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -60,8 +61,8 @@ func (w workTree) warning() string {
 	if w.failure == nil {
 		return ""
 	}
-	return stdio.Plain(fmt.Sprintf("Git fails in %s, so its commit and its repository are neither recorded nor compared with the deployed ones: %v",
-		w.dir, w.failure))
+	return stdio.Plain(warning.Incomplete.Textf("Git fails in %s, so its commit and its repository are neither recorded nor compared with the "+
+		"deployed ones: %v", w.dir, w.failure))
 }
 
 // behind says how the checkout lacks the work of a deployed commit, or returns "". In a shallow clone the ancestry may decide nothing, and the
@@ -102,8 +103,8 @@ func (w workTree) behind(ctx context.Context, deployed *releaseapi.GitCommit) (r
 func (t *target) recordCommit(ctx context.Context, std stdio.Streams, dir string) {
 	if t.checkout.dir != dir {
 		t.checkout = readWorkTree(ctx, dir)
-		if warning := t.checkout.warning(); warning != "" {
-			fmt.Fprintln(std.Out, "warning:", warning)
+		if text := t.checkout.warning(); text != "" {
+			warning.Relayed.Printf(std.Out, "%s", text)
 		}
 	}
 	t.releases.GitCommit = t.checkout.commit
@@ -133,7 +134,7 @@ func (c *Command) checkCommit(ctx context.Context, std stdio.Streams, d *deploym
 	deployed := revision.Commit.OfCheckout()
 	if !deployed.IsValid() || own.commit == nil && own.failure == nil {
 		if d.refusesOlderCommit {
-			fmt.Fprintf(std.Out, "warning: x-shoal.refuse_older_commit has no effect, because this directory or revision %d has no Git commit\n",
+			warning.Incomplete.Printf(std.Out, "x-shoal.refuse_older_commit has no effect, because this directory or revision %d has no Git commit",
 				revision.Revision)
 		}
 		return nil
@@ -159,6 +160,6 @@ func (c *Command) objectTo(ctx context.Context, std stdio.Streams, d *deployment
 	if d.refusesOlderCommit {
 		return c.consent(ctx, std, risk, reason, remedy)
 	}
-	fmt.Fprintln(std.Out, "warning:", stdio.Plain(reason))
+	warning.WrongResult.Printf(std.Out, "%s", stdio.Plain(reason))
 	return nil
 }

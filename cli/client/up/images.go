@@ -24,6 +24,7 @@ import (
 	"shoal/cli/client/images"
 	"shoal/cli/client/stdio"
 	"shoal/internal/rules/imagename"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/composediff"
 	"shoal/peer/wire/releaseapi"
 )
@@ -351,7 +352,8 @@ func (s *imageSet) lost(ctx context.Context, last pinned) bool {
 	defer cancel()
 	has, err := s.registry.Has(ctx, last.Reference)
 	if err != nil {
-		fmt.Fprintln(s.std.Err, "warning:", stdio.Plain(fmt.Sprintf("could not check that the registry still has %s: %v", last.Reference, err)))
+		warning.Incomplete.Printf(s.std.Err, "%s",
+			stdio.Plain(fmt.Sprintf("could not check that the registry still has %s: %v", last.Reference, err)))
 	}
 	return err == nil && !has
 }

@@ -19,6 +19,7 @@ import (
 	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/moves"
 	"shoal/internal/sleep"
+	"shoal/internal/warning"
 	"shoal/peer/wire/adminapi"
 	"shoal/peer/wire/releaseapi"
 )
@@ -118,7 +119,7 @@ func (m *migration) check(ctx context.Context) error {
 		if slices.ContainsFunc(deployed, func(w compose.Workload) bool {
 			return w.Scheduled && labels.SelectorFromSet(w.Labels).Matches(labels.Set(pod.Labels))
 		}) {
-			fmt.Fprintf(m.out, "warning: the migration ends the scheduled run in pod %s\n", pod.Name)
+			warning.Downtime.Printf(m.out, "the migration ends the scheduled run in pod %s", pod.Name)
 			continue
 		}
 		stops := pod.Labels[composepod.OneOffLabel] == "" && slices.ContainsFunc(m.users, func(d appsv1.Deployment) bool { return selects(&d, &pod) })

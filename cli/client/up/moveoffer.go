@@ -13,6 +13,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/localengine"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -84,7 +85,7 @@ func (c *Command) offerMoves(ctx context.Context, std stdio.Streams, d *deployme
 		if c.CopyData == copyAllData {
 			return err
 		}
-		fmt.Fprintln(std.Out, "warning:", stdio.Plain(err.Error()))
+		warning.Failed.Printf(std.Out, "%s", stdio.Plain(err.Error()))
 		return m.decline(ctx, std, err)
 	}
 	fmt.Fprintln(std.Out, "Data on this machine, to copy before the services start:")
@@ -203,18 +204,18 @@ func (m *moveIn) printLateCopy(out io.Writer, t transfer) {
 // claims will exist before the user can react.
 func (m *moveIn) warnOfLeftData(std stdio.Streams, deploys bool) {
 	for _, t := range m.transfers {
-		warning := stdio.Plain(fmt.Sprintf("warning: the claim %s starts empty, although this machine has %s", t.Claim, t))
+		line := stdio.Plain(warning.LostData.Linef("the claim %s starts empty, although this machine has %s", t.Claim, t))
 		switch {
 		case t.data.Volume == "":
 		case deploys:
-			fmt.Fprintln(std.Out, warning)
+			fmt.Fprintln(std.Out, line)
 			m.printLateCopy(std.Out, t)
 		default:
-			fmt.Fprintln(std.Out, warning+"; --copy-data=all copies the volume, but only while the claim does not exist")
+			fmt.Fprintln(std.Out, line+"; --copy-data=all copies the volume, but only while the claim does not exist")
 		}
 		for _, engine := range m.engines {
 			if writers := engine.Writers(t.data, m.files.Name, m.files.WorkingDir, engine); t.Delivered && len(writers) > 0 {
-				fmt.Fprintln(std.Out, "warning:", stdio.Plain(fmt.Sprintf("%s is copied while %s may write to it in %s; "+
+				warning.WrongResult.Printf(std.Out, "%s", stdio.Plain(fmt.Sprintf("%s is copied while %s may write to it in %s; "+
 					"if it holds data, stop that container first", t.Name, strings.Join(writers, ", "), engine.Command)))
 			}
 		}

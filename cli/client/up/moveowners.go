@@ -11,6 +11,7 @@ import (
 	"shoal/cli/client/localengine"
 	"shoal/cli/client/stdio"
 	"shoal/internal/archive"
+	"shoal/internal/warning"
 )
 
 // firstSubordinateID is the default of SUB_UID_MIN in login.defs(5).
@@ -57,8 +58,8 @@ func (m *moveIn) checkOwners(out io.Writer, strict bool) error {
 	for _, t := range m.transfers {
 		name := stdio.Plain(t.Name)
 		if t.Path != "" && !t.Delivered && m.files.Owners == nil {
-			fmt.Fprintf(out, "warning: this system does not record the container's owners of %s; after a copy, "+
-				"a service that is not root may need `peer compose run --user 0 SERVICE chown -R USER PATH`\n", name)
+			warning.Unavailable.Printf(out, "this system does not record the container's owners of %s; after a copy, "+
+				"a service that is not root may need `peer compose run --user 0 SERVICE chown -R USER PATH`", name)
 		}
 		if !t.Delivered && t.engine != nil && t.engine.Remaps() {
 			continue
@@ -69,8 +70,8 @@ func (m *moveIn) checkOwners(out io.Writer, strict bool) error {
 			return fmt.Errorf("%s has files of the ID %d, which containers of %s see as another one: name the mount in `x-shoal.data` to copy it "+
 				"with their owners, or pass --copy-data=none; nothing was changed", name, id, m.remappingEngine().Command)
 		default:
-			fmt.Fprintf(out, "warning: %s has files of the ID %d, which is not translated; if a container with a user namespace wrote them, "+
-				"the service cannot write to them\n", name, id)
+			warning.Unavailable.Printf(out, "%s has files of the ID %d, which is not translated; if a container with a user namespace wrote them, "+
+				"the service cannot write to them", name, id)
 		}
 	}
 	return nil

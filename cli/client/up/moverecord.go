@@ -21,6 +21,7 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/cli/client/tarballs"
 	"shoal/internal/ctxio"
+	"shoal/internal/warning"
 )
 
 // copyRecord is the value of compose.CopyAnnotation.
@@ -88,7 +89,8 @@ func (s StoredDirectory) NoteCopy(ctx context.Context, out io.Writer) {
 		}
 	}
 	if err != nil {
-		fmt.Fprintln(out, "Warning: `peer up --copy-data=all` may refuse the directory as changed:", stdio.Plain(err.Error()))
+		fmt.Fprintln(out, warning.Unavailable.Sentencef("`peer up --copy-data=all` may refuse the directory as changed: %s",
+			stdio.Plain(err.Error())))
 	}
 }
 
@@ -129,7 +131,7 @@ func (m *moveIn) compare(ctx context.Context, out io.Writer, t transfer, deploye
 	case !found, t.Path != "" && (deployed || t.engine == nil): // not a move: edits, clones and exports change a directory too
 		return "", nil
 	case record.Source != "" && !t.Delivered:
-		fmt.Fprintf(out, "warning: %s is not copied, because the claim %s has a copy from another place\n", name, t.Claim)
+		warning.Surprise.Printf(out, "%s is not copied, because the claim %s has a copy from another place", name, t.Claim)
 		m.printLateCopy(out, t)
 		return "", nil
 	case t.Delivered:
@@ -155,7 +157,7 @@ func (m *moveIn) checkExisting(ctx context.Context, out io.Writer, existing []tr
 		name := stdio.Plain(t.String())
 		switch lack, unreadable := m.compare(ctx, out, t, deployed); {
 		case unreadable != nil && deployed:
-			fmt.Fprintf(out, "warning: %s was not compared with its copy: %s\n", name, stdio.Plain(unreadable.Error()))
+			warning.Incomplete.Printf(out, "%s was not compared with its copy: %s", name, stdio.Plain(unreadable.Error()))
 		case unreadable != nil:
 			refusals = append(refusals, fmt.Errorf("cannot compare %s with its copy: %s", name, stdio.Plain(unreadable.Error())))
 		case lack != "":

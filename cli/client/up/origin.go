@@ -17,6 +17,7 @@ import (
 	"shoal/cli/client/compose/load"
 	"shoal/cli/client/git"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -38,8 +39,8 @@ func (p *Project) checkOrigin(ctx context.Context, std stdio.Streams, t *target,
 	other := otherProject(ctx, *deployed.Origin, own, project, p.ProjectName != "")
 	if other == "" {
 		if dir := unprovenNeighbour(*deployed.Origin, own); dir != "" {
-			fmt.Fprintf(std.Out, "warning: release %s was deployed from %s; if that is another project, give this one a name of its own with -p\n",
-				t.release, stdio.Plain(dir))
+			warning.WrongResult.Printf(std.Out,
+				"release %s was deployed from %s; if that is another project, give this one a name of its own with -p", t.release, stdio.Plain(dir))
 		}
 		return nil
 	}

@@ -12,6 +12,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/compose/load"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 )
 
 // readParent returns compose.Input.Parent, which is nil without a stage. The stage's release is that of t.
@@ -26,7 +27,7 @@ func (c *Command) readParent(ctx context.Context, warnings io.Writer, t *target,
 		return nil, err
 	}
 	for _, remark := range remarks {
-		fmt.Fprintln(warnings, "warning:", stdio.Plain(remark))
+		warning.Relayed.Printf(warnings, "%s", stdio.Plain(remark))
 	}
 	parent.Workloads = deployed.Workloads
 	parent.Secrets = deployed.Secrets
@@ -51,7 +52,7 @@ func readDeployedParent(ctx context.Context, warnings io.Writer, api kubernetes.
 		p.Secrets, err = t.secretData(ctx)
 	}
 	if err != nil {
-		fmt.Fprintln(warnings, "warning:", stdio.Plain(fmt.Sprintf("only the files of project %s are compared with its stage: %v", name, err)))
+		warning.Exposure.Printf(warnings, "%s", stdio.Plain(fmt.Sprintf("only the files of project %s are compared with its stage: %v", name, err)))
 	}
 	for name, value := range stored {
 		p.Secrets = append(p.Secrets, map[string][]byte{name: []byte(value)})

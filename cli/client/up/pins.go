@@ -16,6 +16,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/images"
 	"shoal/internal/rules/imagename"
+	"shoal/internal/warning"
 	"shoal/peer/wire/imageapi"
 )
 
@@ -28,8 +29,8 @@ const (
 // copyError is a failed push of an image that nodes can also pull from its own registry.
 type copyError struct{ error }
 
-func (e *external) warn(format string, args ...any) {
-	e.findings = append(e.findings, compose.Finding{Severity: compose.Warning, Key: e.reference, Message: fmt.Sprintf(format, args...)})
+func (e *external) warn(class warning.Class, format string, args ...any) {
+	e.findings = append(e.findings, compose.Finding{Severity: compose.Warning, Key: e.reference, Message: class.Textf(format, args...)})
 }
 
 func registryOf(reference string) string {
@@ -57,7 +58,7 @@ func (s *imageSet) inspect(ctx context.Context, e *external, last pinned) {
 	if e.err != nil && imagename.IsLocal(last.Origin) && !s.flags.Pull && !s.lost(ctx, last) { // its namespace may be gone
 		e.err = nil
 		e.pinned = last
-		e.warn("the image cannot be read any more, so the release keeps its copy")
+		e.warn(warning.Failed, "the image cannot be read any more, so the release keeps its copy")
 		return
 	}
 	if e.err != nil || s.needsNoCopy(e.pinned.Reference, last) || s.keepCopy(ctx, e, last, platforms) || imagename.IsLocal(e.pinned.Reference) {
@@ -132,7 +133,7 @@ func (s *imageSet) keepCopy(ctx context.Context, e *external, last pinned, platf
 			e.pinned.Architectures = architectures(e.copy.Platforms())
 			return true
 		}
-		e.warn("not copied to the cluster's registry: %v", err)
+		e.warn(warning.Unavailable, "not copied to the cluster's registry: %v", err)
 	}
 	if has {
 		e.pinned = last
@@ -166,7 +167,8 @@ func (s *imageSet) checkPin(ctx context.Context, e *external, isOld bool) {
 	defer cancel()
 	switch err := s.registry.Check(ctx, e.pinned.Reference, login); {
 	case errors.Is(err, images.ErrNotFound):
-		e.warn("its registry no longer has the pinned digest, so only nodes that have the image can start it; --pull resolves the tag again")
+		e.warn(warning.Unavailable,
+			"its registry no longer has the pinned digest, so only nodes that have the image can start it; --pull resolves the tag again")
 	case errors.Is(err, images.ErrDenied) && login != nil:
 		e.expired = true
 	}
@@ -187,23 +189,23 @@ func (s *imageSet) keepLogin(ctx context.Context, e *external, asked map[string]
 	if had {
 		question = fmt.Sprintf("%s refuses the login in namespace %s. Replace it with yours?", registry, s.target.namespace)
 	}
-	warn := func(message string) {
-		s.findings = append(s.findings, compose.Finding{Severity: compose.Warning, Key: e.reference, Message: message})
+	warn := func(class warning.Class, message string) {
+		s.findings = append(s.findings, compose.Finding{Severity: compose.Warning, Key: e.reference, Message: class.Textf("%s", message)})
 	}
 	switch {
 	case e.login != nil && s.flags.WithRegistryAuth, mayAsk && s.flags.Confirm(ctx, s.std, question) == nil:
 		s.next.Logins[registry] = *e.login
 		if needed && isShortLived(*e.login) {
-			warn("this login expires within hours, and other nodes cannot pull then; " +
+			warn(warning.Unavailable, "this login expires within hours, and other nodes cannot pull then; "+
 				"let the image be copied, or give the nodes a credential provider")
 		}
 	case had:
 		s.next.Logins[registry] = old
 		if e.expired {
-			warn(registry + " refuses the login that the release has; --with-registry-auth replaces it with yours")
+			warn(warning.Unavailable, registry+" refuses the login that the release has; --with-registry-auth replaces it with yours")
 		}
 	case needed:
-		warn("the nodes need a login for " + registry + "; if they have none, --with-registry-auth copies yours")
+		warn(warning.Unavailable, "the nodes need a login for "+registry+"; if they have none, --with-registry-auth copies yours")
 	}
 	_, has = s.next.Logins[registry]
 	return has

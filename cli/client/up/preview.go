@@ -22,6 +22,7 @@ import (
 	"shoal/internal/moment"
 	"shoal/internal/rules/preview"
 	"shoal/internal/sleep"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -204,8 +205,8 @@ func (c *Command) planPreview(ctx context.Context, std stdio.Streams, options lo
 		result, err = c.convertNewPreview(ctx, options, p, project)
 	}
 	if err != nil || c.DryRun { // otherwise the deployment prints them
-		for _, warning := range warnings {
-			fmt.Fprintln(std.Err, "warning:", stdio.Plain(warning))
+		for _, text := range warnings {
+			warning.Relayed.Printf(std.Err, "%s", stdio.Plain(text))
 		}
 	}
 	if err != nil {
@@ -249,7 +250,7 @@ func (p *previews) abandon(ctx context.Context, out io.Writer, expires time.Time
 		err = p.DeletePreview(ctx, p.namespace)
 	}
 	if err != nil {
-		fmt.Fprintln(out, "warning:", stdio.Plain(fmt.Sprintf("preview %s may stay until it expires: %v", p.name, err)))
+		warning.Cost.Printf(out, "%s", stdio.Plain(fmt.Sprintf("preview %s may stay until it expires: %v", p.name, err)))
 		return
 	}
 	fmt.Fprintf(out, "Deleting preview %s again, because nothing was deployed to it.\n", p.name)

@@ -13,6 +13,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -150,8 +151,8 @@ func (v *progressView) news(p releases.Progress, diagnoses []string) (lines []st
 		once(diagnosis)
 	}
 	if p.State == releaseapi.Good {
-		for _, warning := range p.Warnings {
-			once("warning: " + warning)
+		for _, text := range p.Warnings {
+			once(warning.Relayed.Linef("%s", text))
 		}
 	}
 	return lines

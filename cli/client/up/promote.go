@@ -21,6 +21,7 @@ import (
 	"shoal/cli/client/images"
 	"shoal/cli/client/stdio"
 	"shoal/internal/rules/imagename"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -82,7 +83,7 @@ func (c *Command) openPromotion(ctx context.Context, source *connect.Source, std
 	}
 	fmt.Fprintf(std.Out, "The images are those of revision %d of %s.\n", revision.Revision, from)
 	if head, err := from.headRevision(ctx); err == nil && head != revision.Revision {
-		fmt.Fprintf(std.Out, "warning: revision %d of %s was rolled back, so its images are not promoted\n", head, p.name)
+		warning.Surprise.Printf(std.Out, "revision %d of %s was rolled back, so its images are not promoted", head, p.name)
 	}
 	if p.commit, err = from.deployedCommit(ctx, revision, d.checkout.commit); err != nil {
 		return nil, err
@@ -115,14 +116,15 @@ func (c *Command) checkPromotedCommit(ctx context.Context, std stdio.Streams, ow
 	case tested.IsValid() && tested.Dirty && (!own.IsValid() || own.ID == tested.ID):
 		p.doubt = fmt.Sprintf("%s runs commit %s, so the promoted images may have uncommitted work that nobody has tested", p.name, tested)
 	case !own.IsValid() || !tested.IsValid():
-		fmt.Fprintln(std.Out, "warning: without both Git commits, nothing shows that this checkout has the files that the images were tested with")
+		warning.Incomplete.Printf(std.Out,
+			"without both Git commits, nothing shows that this checkout has the files that the images were tested with")
 	case own.ID != tested.ID && own.ID == tested.OfCheckout().ID:
 		p.doubt = fmt.Sprintf("%s was deployed from this commit, but has kept the images of commit %s", p.name, tested)
 	case own.ID != tested.ID:
 		return c.consent(ctx, std, riskOtherCommit, fmt.Sprintf("%s runs commit %s, but the Compose files and the mounted files come from "+
 			"this checkout, which has %s", p.name, tested, own), "check out that commit, or deploy this one there first")
 	case own.Dirty:
-		fmt.Fprintf(std.Out, "warning: %s runs commit %s, and this checkout has uncommitted changes\n", p.name, tested)
+		warning.Surprise.Printf(std.Out, "%s runs commit %s, and this checkout has uncommitted changes", p.name, tested)
 	}
 	return nil
 }
@@ -142,7 +144,7 @@ func otherBuilds(ctx context.Context, options load.Options, from *target, projec
 		if build := other.Services[name].Build; build != nil && !reflect.DeepEqual(build, project.Services[name].Build) {
 			findings = append(findings, compose.Finding{
 				Severity: compose.Warning, Key: "services." + name + ".build",
-				Message: "differs in release " + from.release + ", and the promoted image has the arguments of that build",
+				Message: warning.WrongResult.Textf("differs in release %s, and the promoted image has the arguments of that build", from.release),
 			})
 		}
 	}
@@ -172,7 +174,7 @@ func (s *imageSet) promoteExternals(ctx context.Context, externals map[string]*e
 		has := func(architecture string) bool { return slices.Contains(pin.Architectures, architecture) }
 		switch {
 		case origin == "":
-			e.warn("%s does not run this image, so it is not promoted", s.promotion.name)
+			e.warn(warning.Surprise, "%s does not run this image, so it is not promoted", s.promotion.name)
 			s.inspect(ctx, e, s.pin(key))
 		case len(pin.Architectures) > 0 && !slices.ContainsFunc(architectures(platforms), has):
 			e.err = fmt.Errorf("%s: the image of %s is for %s, but the nodes are %s", e.users[0], s.promotion.name,

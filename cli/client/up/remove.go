@@ -15,6 +15,7 @@ import (
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
 	"shoal/internal/sleep"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -172,7 +173,7 @@ func (t *target) commitWithout(ctx context.Context, out io.Writer, request relea
 		names = append(names, w.name)
 	}
 	if _, err := t.releases.Wait(ctx, committed.Release, releases.PrintProgress(out)); err != nil { // the services that stay decide that
-		fmt.Fprintln(out, "warning:", err)
+		warning.Failed.Printf(out, "%v", err)
 	}
 	if len(names) > 0 {
 		fmt.Fprintf(out, "Removed %s.\n", strings.Join(names, ", "))

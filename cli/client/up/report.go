@@ -2,7 +2,6 @@ package up
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"slices"
 
@@ -13,6 +12,7 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/delivery"
+	"shoal/internal/warning"
 )
 
 // reportServices prints what only the nodes know: the local files that they did not deliver, and the services that have exited.
@@ -22,13 +22,13 @@ func (d *deployment) reportServices(ctx context.Context, out io.Writer) {
 	}
 	pods, err := d.api.CoreV1().Pods(d.namespace).List(ctx, metav1.ListOptions{LabelSelector: compose.ProjectLabel + "=" + d.release})
 	if err != nil { // the release is ready all the same
-		fmt.Fprintln(out, "warning: the delivery of local files was not checked:", stdio.Plain(err.Error()))
+		warning.Incomplete.Printf(out, "the delivery of local files was not checked: %s", stdio.Plain(err.Error()))
 		return
 	}
 	events := &corev1.EventList{}
 	if slices.ContainsFunc(pods.Items, func(pod corev1.Pod) bool { return pod.Annotations[annotations.Sync] != "" }) {
 		if events, err = d.api.CoreV1().Events(d.namespace).List(ctx, metav1.ListOptions{FieldSelector: "involvedObject.kind=Pod"}); err != nil {
-			fmt.Fprintln(out, "warning: the delivery of local files was not checked:", stdio.Plain(err.Error()))
+			warning.Incomplete.Printf(out, "the delivery of local files was not checked: %s", stdio.Plain(err.Error()))
 			return
 		}
 	}
@@ -61,13 +61,13 @@ func serviceFindings(pods []corev1.Pod, events []corev1.Event) (findings []compo
 			case event.InvolvedObject.UID != pod.UID:
 			case event.Reason == annotations.SyncConflict:
 				add(compose.Finding{
-					Severity: compose.Warning, Key: key + ".volumes", Message: event.Message,
+					Severity: compose.Warning, Key: key + ".volumes", Message: warning.WrongResult.Textf("%s", event.Message),
 					Remedy: "to use yours, run `" + command + " PATH --overwrite`, and restart the service",
 				})
 			case event.Reason == annotations.SyncRemoved:
 				add(compose.Finding{Key: key + ".volumes", Message: event.Message + "; `" + command + "` lists what can be restored"})
 			case event.Reason == delivery.SyncDiscarded, event.Reason == delivery.SyncPostponed:
-				add(compose.Finding{Severity: compose.Warning, Key: key + ".volumes", Message: event.Message})
+				add(compose.Finding{Severity: compose.Warning, Key: key + ".volumes", Message: warning.LostData.Textf("%s", event.Message)})
 			case event.Reason == delivery.SyncKept:
 				add(compose.Finding{Key: key + ".volumes", Message: event.Message})
 			}

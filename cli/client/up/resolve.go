@@ -17,6 +17,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -77,8 +78,8 @@ func (p *Project) locate(ctx context.Context, cluster *connect.Cluster, id load.
 			"choose with `-n %[2]s` or `%[6]s`; %[7]w", id.Name, release, cluster.Context, cluster.Namespace, other, flags, ErrAmbiguous)
 	}
 	if warn != nil && id.Stage == "" {
-		warn(fmt.Sprintf("project %s uses namespace %s, and not namespace %s of context %s; -n chooses one", id.Name, release, cluster.Namespace,
-			cluster.Context))
+		warn(warning.Surprise.Textf("project %s uses namespace %s, and not namespace %s of context %s; -n chooses one", id.Name, release,
+			cluster.Namespace, cluster.Context))
 	}
 	return l, nil
 }

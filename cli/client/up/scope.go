@@ -15,6 +15,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/compose/load"
 	"shoal/internal/rules/composepod"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -234,8 +235,9 @@ func (d *deployment) mergeScope(ctx context.Context, claims []corev1.PersistentV
 	}
 	if len(s.Orphans) > 0 {
 		d.findings = append(d.findings, compose.Finding{
-			Severity: compose.Warning, Key: "services", Message: strings.Join(s.Orphans, ", ") + " left the Compose file, but stays deployed",
-			Remedy: "`peer compose up --remove-orphans` removes it",
+			Severity: compose.Warning, Key: "services",
+			Message: warning.Cost.Textf("%s left the Compose file, but stays deployed", strings.Join(s.Orphans, ", ")),
+			Remedy:  "`peer compose up --remove-orphans` removes it",
 		})
 	}
 	return nil

@@ -17,6 +17,7 @@ import (
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -144,7 +145,7 @@ func (s *imageSet) warnOfMovedTag(key string, e *external) {
 		return text[:min(len(text), len("sha256:")+12)]
 	}
 	if old := s.spare[key]; old.Dropped && digest(old.pinned) != digest(e.pinned) {
-		e.warn("the tag has moved since the project was removed, from %s to %s", digest(old.pinned), digest(e.pinned))
+		e.warn(warning.WrongResult, "the tag has moved since the project was removed, from %s to %s", digest(old.pinned), digest(e.pinned))
 	}
 }
 
@@ -177,7 +178,7 @@ func (s *imageSet) keepPins(ctx context.Context, released bool) {
 		release = s.next.Images
 	}
 	if err := s.target.writeSparePins(ctx, s.stored, s.spareAfter(release, false)); err != nil {
-		fmt.Fprintln(s.std.Err, "warning: a later command may use other images, because their pins were not saved:", stdio.Plain(err.Error()))
+		warning.WrongResult.Printf(s.std.Err, "a later command may use other images, because their pins were not saved: %s", stdio.Plain(err.Error()))
 	}
 }
 

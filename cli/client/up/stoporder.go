@@ -17,6 +17,7 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/internal/rules/annotations"
 	"shoal/internal/sleep"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -65,7 +66,7 @@ func stopStages(workloads []stoppable) (stages [][]stoppable) {
 func (t *target) stopDependents(ctx context.Context, out io.Writer, plan *releaseapi.Result) error {
 	workloads, err := t.stoppables(ctx, plan)
 	if apierrors.IsForbidden(err) {
-		fmt.Fprintln(out, "warning: all services stop at once, because their dependencies cannot be read:", stdio.Plain(err.Error()))
+		warning.LostData.Printf(out, "all services stop at once, because their dependencies cannot be read: %s", stdio.Plain(err.Error()))
 		return nil
 	} else if err != nil {
 		return err
@@ -97,7 +98,7 @@ func (t *target) awaitStop(ctx context.Context, out io.Writer, w stoppable, dead
 		return sleep.Unless(err == nil && len(pods.Items) == 0, w.name+" has not stopped"), nil
 	})
 	if errors.Is(err, sleep.ErrTimeout) {
-		fmt.Fprintf(out, "warning: %s was not seen to stop within its grace period, and may still run\n", w.name)
+		warning.Incomplete.Printf(out, "%s was not seen to stop within its grace period, and may still run", w.name)
 		return nil
 	}
 	return err

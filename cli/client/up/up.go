@@ -20,6 +20,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 	"shoal/peer/wire/releaseapi"
 )
@@ -177,7 +178,7 @@ func (c *Command) execute(ctx context.Context, source *connect.Source, std stdio
 		err = c.deploy(ctx, std, d)
 	}
 	if failed, is := errors.AsType[copyError](err); is { // for example for a quota, or without the permission to push
-		fmt.Fprintln(std.Err, "warning:", stdio.Plain(failed.Error()+"; continuing as with --copy-images=none"))
+		warning.Unavailable.Printf(std.Err, "%s", stdio.Plain(failed.Error()+"; continuing as with --copy-images=none"))
 		again := *c
 		again.CopyImages = copyNone
 		return again.execute(ctx, source, std)

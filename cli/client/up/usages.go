@@ -17,6 +17,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/compose/load"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 	"shoal/peer/wire/releaseapi"
 )
@@ -138,8 +139,8 @@ func environmentIn(parts []compose.Part, service string) (values variables.Store
 // printVariableWarnings names the stored variables that do not reach the deployed services. They are only warnings, so an error is none.
 func (t *target) printVariableWarnings(ctx context.Context, out io.Writer) *releaseapi.Variables {
 	list, _ := t.releases.Variables(ctx, t.release)
-	for _, warning := range list.Warnings {
-		fmt.Fprintln(out, "warning:", stdio.Plain(t.id.Stage.InSuggestions(warning)))
+	for _, text := range list.Warnings {
+		warning.Relayed.Printf(out, "%s", stdio.Plain(t.id.Stage.InSuggestions(text)))
 	}
 	return list
 }

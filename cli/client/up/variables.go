@@ -18,6 +18,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/compose/load"
 	"shoal/cli/client/stdio"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 	"shoal/peer/wire/releaseapi"
 )
@@ -106,12 +107,13 @@ func (c *Command) checkVariables(ctx context.Context, std stdio.Streams, d *depl
 		findings[i].Message = c.Stage.InSuggestions(findings[i].Message)
 		findings[i].Remedy = c.Stage.InSuggestions(findings[i].Remedy)
 	}
-	warn := func(format string, args ...any) {
-		findings = append(findings, compose.Finding{Severity: compose.Warning, Key: "variables", Message: fmt.Sprintf(format, args...)})
+	warn := func(class warning.Class, format string, args ...any) {
+		findings = append(findings, compose.Finding{Severity: compose.Warning, Key: "variables", Message: class.Textf(format, args...)})
 	}
 	if d.inputs == nil {
 		if unset := d.variables.Unset(d.deploys); d.deployed && len(unset) > 0 {
-			warn("there is no env file, and %s are not set; if the deployed release has values for them, it loses those", strings.Join(unset, ", "))
+			warn(warning.WrongResult, "there is no env file, and %s are not set; if the deployed release has values for them, it loses those",
+				strings.Join(unset, ", "))
 		}
 		return findings, nil
 	}
@@ -119,7 +121,7 @@ func (c *Command) checkVariables(ctx context.Context, std stdio.Streams, d *depl
 	for _, was := range d.variables.Deviations(d.inputs.Selection, d.scope == nil) {
 		had := fmt.Sprintf("the %s %s from %s", was.Kind, strings.Join(was.Names, ", "), was.Source)
 		if !was.Missing {
-			warn("the last deployment had %s, and this one does not; `%s` selects them", had, was.Flags)
+			warn(warning.WrongResult, "the last deployment had %s, and this one does not; `%s` selects them", had, was.Flags)
 			continue
 		}
 		lost = append(lost, had)
@@ -133,7 +135,7 @@ func (c *Command) checkVariables(ctx context.Context, std stdio.Streams, d *depl
 	}
 	missing, dropped := d.variables.Lost(d.inputs.Variables, d.deploys)
 	for _, source := range slices.Sorted(maps.Keys(dropped)) {
-		warn("the last deployment had values for %s from %s, and this one has none", strings.Join(dropped[source], ", "), source)
+		warn(warning.WrongResult, "the last deployment had values for %s from %s, and this one has none", strings.Join(dropped[source], ", "), source)
 	}
 	var reasons []string
 	for _, source := range slices.Sorted(maps.Keys(missing)) {
@@ -161,7 +163,7 @@ func (d *deployment) recordInputs(ctx context.Context, warnings io.Writer, isGoo
 		return
 	}
 	if err := d.recordUsages(ctx, isGood); err != nil {
-		fmt.Fprintln(warnings, "warning: `peer env set --deploy` may be refused, because the uses of the variables were not saved:",
+		warning.Unavailable.Printf(warnings, "`peer env set --deploy` may be refused, because the uses of the variables were not saved: %s",
 			stdio.Plain(err.Error()))
 	}
 	var last inputs
@@ -190,7 +192,7 @@ func (d *deployment) recordInputs(ctx context.Context, warnings io.Writer, isGoo
 		return
 	}
 	if err := d.writeInputs(ctx, next); err != nil {
-		fmt.Fprintln(warnings, "warning: a later deployment may lose variables unnoticed, because their names were not saved:",
+		warning.WrongResult.Printf(warnings, "a later deployment may lose variables unnoticed, because their names were not saved: %s",
 			stdio.Plain(err.Error()))
 		return
 	}
@@ -204,7 +206,7 @@ func (t *target) leaveVariables(ctx context.Context, out io.Writer, withVolumes 
 		ofUsages := t.api.CoreV1().Secrets(t.namespace).Delete(ctx, variables.RecordSecret(t.release), metav1.DeleteOptions{})
 		for _, err := range []error{err, ofUsages} {
 			if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsForbidden(err) {
-				fmt.Fprintln(out, "warning: the list of the release's variables was not deleted:", stdio.Plain(err.Error()))
+				warning.Cost.Printf(out, "the list of the release's variables was not deleted: %s", stdio.Plain(err.Error()))
 			}
 		}
 	}

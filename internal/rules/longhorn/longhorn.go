@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	storagev1 "k8s.io/api/storage/v1"
+
+	"shoal/internal/warning"
 )
 
 const (
@@ -92,7 +94,7 @@ func Translate(given map[string]string) (parameters map[string]string, warnings 
 		case key == "encrypted", strings.HasPrefix(key, csiPrefix) && strings.Contains(key, "-secret-name"): // see encrypt
 		case !slices.Contains(strings.Fields(ignorable[key].satisfied), value):
 			why := cmp.Or(ignorable[key].instead, "replicated volumes have no such parameter")
-			warnings = append(warnings, fmt.Sprintf("the parameter %.100q has no effect: %s", key, why))
+			warnings = append(warnings, warning.Ignored.Textf("the parameter %.100q has no effect: %s", key, why))
 		}
 		if err != nil {
 			return nil, nil, err
@@ -102,7 +104,8 @@ func Translate(given map[string]string) (parameters map[string]string, warnings 
 		return nil, nil, err
 	}
 	if parameters[secretName] != "" {
-		warnings = append(warnings, "the CRYPTO_ keys of the encryption Secret have no effect: the Secret needs the key passphrase")
+		warnings = append(warnings,
+			warning.Unavailable.Textf("the CRYPTO_ keys of the encryption Secret have no effect: the Secret needs the key passphrase"))
 	}
 	return parameters, warnings, nil
 }

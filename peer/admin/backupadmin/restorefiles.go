@@ -18,6 +18,7 @@ import (
 
 	"shoal/internal/rules/localvolume"
 	"shoal/internal/rules/reclaim"
+	"shoal/internal/warning"
 	"shoal/peer/admin/volumeadmin"
 	"shoal/peer/backup/filejob"
 	"shoal/peer/backup/localvol"
@@ -50,7 +51,7 @@ func (r Restores) Files(ctx context.Context, to adminapi.FilesRestore, from io.R
 	err = serving.Nodes.Receive(ctx, r.peerOf(t.node), localvol.Delivery{
 		Volume: filejob.Volume{Name: t.after.Name, Dir: dir, Namespace: t.claim.Namespace, Claim: t.claim.Name},
 		Bytes:  to.Bytes, Replace: to.Replace, DryRun: to.DryRun,
-		Warn: func(warning string) { progress("Warning: " + warning + ".") },
+		Warn: func(text string) { progress(warning.Relayed.Sentencef("%s.", text)) },
 	}, from)
 	if err != nil {
 		return fmt.Errorf("node %s: %w", t.node.Name, err)

@@ -16,6 +16,7 @@ import (
 
 	"shoal/internal/diskspace"
 	"shoal/internal/rules/guest"
+	"shoal/internal/warning"
 	"shoal/peer/backup/localvol"
 	"shoal/peer/backup/manifest"
 	"shoal/peer/backup/target"
@@ -90,8 +91,8 @@ func (b Service) SetTarget(ctx context.Context, to string, progress func(string)
 	if err == nil {
 		inspecting, cancel := context.WithTimeout(checking, targetTimeout/2)
 		defer cancel()
-		for _, warning := range serving.Scheduler.Inspect(inspecting, to) {
-			progress("warning: " + warning)
+		for _, text := range serving.Scheduler.Inspect(inspecting, to) {
+			progress(warning.Relayed.Linef("%s", text))
 		}
 		err = serving.Scheduler.Mark(checking, to)
 	}
@@ -127,8 +128,8 @@ func (b Service) checkDirectory(ctx context.Context, dir string, progress func(s
 			return fmt.Errorf("%s is inside a local volume, so each backup would contain the earlier ones", dir)
 		}
 	}
-	if warning := b.sameDisk(pvs, dir); warning != "" {
-		progress("warning: " + warning)
+	if text := b.sameDisk(pvs, dir); text != "" {
+		progress(warning.Relayed.Linef("%s", text))
 	}
 	marker := filepath.Join(dir, ".shoal-shared-"+rand.Text())
 	if err := os.WriteFile(marker, nil, 0o600); err != nil {
@@ -138,7 +139,7 @@ func (b Service) checkDirectory(ctx context.Context, dir string, progress func(s
 	hosts, _ := Restores{b}.probe(ctx, func(*corev1.Node) localvol.Probe { return localvol.Probe{Paths: []string{marker}} }) // it only warns
 	for _, name := range slices.Sorted(maps.Keys(hosts)) {
 		if h := hosts[name]; h.err == nil && !guest.Is(h.node) && len(h.Existing) == 0 {
-			progress(fmt.Sprintf("warning: node %s does not see the files in %s: mount the same storage there, or backups will fail", name, dir))
+			progress(warning.Failed.Linef("node %s does not see the files in %s: mount the same storage there, or backups will fail", name, dir))
 		}
 	}
 	return nil
@@ -160,5 +161,6 @@ func (b Service) sameDisk(pvs []*corev1.PersistentVolume, dir string) string {
 	if !slices.ContainsFunc(append(b.volumeDirs(pvs), b.DataDir), func(data string) bool { return diskspace.SameDisk(data, dir) }) {
 		return ""
 	}
-	return fmt.Sprintf("%s is on the same disk as the data of node %s, so both would be lost together. Is the storage mounted?", dir, b.Self.Name)
+	return warning.Surprise.Textf("%s is on the same disk as the data of node %s, so both would be lost together. Is the storage mounted?", dir,
+		b.Self.Name)
 }

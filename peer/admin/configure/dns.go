@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal/consensus"
+	"shoal/internal/warning"
 	"shoal/mesh/dns"
 	"shoal/mesh/dns/record"
 	dnssetting "shoal/mesh/dns/setting"
@@ -69,7 +70,7 @@ func (s Service) probeForwarders(ctx context.Context, settings record.Settings, 
 		if errors.Is(err, dns.ErrLoop) || !slices.Contains(known, f) {
 			return err
 		}
-		progress("warning: " + err.Error())
+		progress(warning.Failed.Linef("%s", err.Error()))
 	}
 	return nil
 }

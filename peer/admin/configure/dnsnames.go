@@ -10,6 +10,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/warning"
 	"shoal/peer/network/dnsnames"
 	"shoal/peer/wire/dnsstate"
 	"shoal/peer/wire/setting"
@@ -45,7 +46,7 @@ func (s Service) setDNSNames(ctx context.Context, value string, progress func(st
 			err = zones.Release(ctx, dropped, before.Owner)
 		}
 		if err != nil {
-			progress("warning: an owner record stays in the zone: " + err.Error())
+			progress(warning.Cost.Linef("an owner record stays in the zone: %s", err.Error()))
 		}
 	}
 	return s.awaitDNSNames(ctx, after, progress)

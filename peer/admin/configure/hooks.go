@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/warning"
 	"shoal/peer/state/kept"
 	"shoal/peer/wire/setting"
 )
@@ -47,7 +48,7 @@ func reportAdoption(_ context.Context, classes []string, progress func(string)) 
 
 func warnOfSpoofing(_ context.Context, cidrs []string, progress func(string)) error {
 	if slices.ContainsFunc(cidrs, func(cidr string) bool { return strings.HasSuffix(cidr, "/0") }) {
-		progress("warning: every client can now choose its own address and pass IP allow lists")
+		progress(warning.Exposure.Linef("every client can now choose its own address and pass IP allow lists"))
 	}
 	return nil
 }
@@ -65,7 +66,7 @@ func (s Service) warnOfInvalidCertificate(ctx context.Context, secret string, pr
 		return nil
 	}
 	if err := s.checkCertificate(ctx, secret); err != nil {
-		progress("warning: the default certificate is not served until its Secret is valid: " + err.Error())
+		progress(warning.Unavailable.Linef("the default certificate is not served until its Secret is valid: %s", err.Error()))
 	}
 	return nil
 }

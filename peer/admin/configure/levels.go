@@ -9,6 +9,7 @@ import (
 
 	"shoal/internal/rules/guest"
 	"shoal/internal/rules/protocol"
+	"shoal/internal/warning"
 	"shoal/mesh/membership"
 	"shoal/peer/wire/setting"
 )
@@ -23,7 +24,7 @@ func (s Service) warnOfOlderPeers(ctx context.Context, entry *setting.Setting, p
 	}
 	peers := levels(s.Members.Members(), s.nodes(ctx))
 	if err := peers.Require(protocol.Setting(entry.Name, entry.Needs)); err != nil {
-		progress("warning: " + err.Error())
+		progress(warning.Unavailable.Linef("%s", err.Error()))
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"shoal/internal/rules/localvolume"
 	"shoal/internal/rules/longhorn"
+	"shoal/internal/warning"
 	"shoal/peer/health/problems"
 )
 
@@ -78,12 +79,12 @@ func adoptLonghorn(ctx context.Context, storage storageclient.StorageV1Interface
 func reportLonghornClass(class *storagev1.StorageClass, progress func(string)) {
 	parameters, warnings, err := longhorn.Translate(class.Parameters)
 	if err != nil {
-		progress("warning: claims of the class " + class.Name + " get no volumes: " + err.Error())
+		progress(warning.Unavailable.Linef("claims of the class %s get no volumes: %v", class.Name, err))
 		return
 	}
 	progress(nowReplicated(class.Name, parameters["copies"]))
 	for _, text := range warnings {
-		progress("warning: StorageClass " + class.Name + ": " + text)
+		progress(warning.Relayed.Linef("StorageClass %s: %s", class.Name, text))
 	}
 }
 

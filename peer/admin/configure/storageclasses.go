@@ -15,6 +15,7 @@ import (
 
 	"shoal/internal/rules/localvolume"
 	"shoal/internal/rules/longhorn"
+	"shoal/internal/warning"
 	"shoal/peer/wire/setting"
 	"shoal/placement/replvol"
 )
@@ -66,7 +67,7 @@ func (s Service) setStorageClasses(ctx context.Context, value string, progress f
 		return err
 	}
 	for _, note := range StorageClassNotes(plan.kept) {
-		progress("warning: " + note)
+		progress(warning.Failed.Linef("%s", note))
 	}
 	return nil
 }
@@ -109,7 +110,7 @@ func (plan adoption) apply(ctx context.Context, storage storageclient.StorageV1I
 	err := adoptLonghorn(ctx, storage, plan.longhorn, progress)
 	keepsLonghorns := slices.ContainsFunc(plan.kept, func(class storagev1.StorageClass) bool { return class.Provisioner == longhorn.Provisioner })
 	if errors.Is(err, errLonghornInstalled) && !keepsLonghorns { // the listed classes work beside Longhorn
-		progress("warning: " + err.Error())
+		progress(warning.Ignored.Linef("%s", err.Error()))
 	} else if err != nil {
 		return err
 	}

@@ -20,12 +20,13 @@ import (
 	x509request "k8s.io/apiserver/pkg/authentication/request/x509"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	"k8s.io/apiserver/pkg/endpoints/request"
-	"k8s.io/apiserver/pkg/warning"
+	apiwarning "k8s.io/apiserver/pkg/warning"
 	coreinformers "k8s.io/client-go/informers/core/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
 	"shoal/internal/order"
+	"shoal/internal/warning"
 	"shoal/peer/api/keys"
 	"shoal/peer/api/loopback"
 	"shoal/peer/health/problems"
@@ -249,7 +250,7 @@ func texts(data map[string][]byte) map[string]string {
 func (c *Control) AuthenticateRequest(req *http.Request) (*authenticator.Response, bool, error) {
 	response, ok, err := authenticateAndRecord(c.revoked, req)
 	if err != nil && !errors.Is(err, context.Canceled) {
-		warning.AddWarning(req.Context(), "", strings.Join(strings.Fields(err.Error()), " "))
+		apiwarning.AddWarning(req.Context(), "", warning.Failed.Textf("%s", strings.Join(strings.Fields(err.Error()), " ")))
 	}
 	return response, ok, err
 }

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
 	"shoal/peer/wire/releaseapi/record"
@@ -47,7 +48,7 @@ func (b *batch) applyAll(ctx context.Context, d *draft, owners map[manifest.Key]
 			return err
 		case err == nil:
 		case b.dryRun && b.needsEarlierWrite(o, err, cluster):
-			b.warn("%s depends on another object of the release, so only the commit can check it", o.Ref())
+			b.warn(warning.Incomplete, "%s depends on another object of the release, so only the commit can check it", o.Ref())
 			item.Ref = o.Ref()
 			if item.UID != "" {
 				change.Action = releaseapi.Update

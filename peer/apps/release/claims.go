@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi/manifest"
 )
 
@@ -54,7 +55,8 @@ func (s *session) orphanClaims(ctx context.Context, owner *unstructured.Unstruct
 		if err != nil {
 			return fmt.Errorf("cannot keep its claim %s: %w", claim.Name, err)
 		}
-		s.warn("persistentvolumeclaim/%s stays, although its owner %s is deleted", claim.Name, manifest.Object{Unstructured: owner}.Ref())
+		s.warn(warning.Cost, "persistentvolumeclaim/%s stays, although its owner %s is deleted", claim.Name,
+			manifest.Object{Unstructured: owner}.Ref())
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
 	"shoal/peer/wire/releaseapi/record"
@@ -80,7 +81,7 @@ func (s *session) warnOfBackups(ctx context.Context, d *draft) {
 		return o.GetKind() == "PersistentVolumeClaim" || o.GetKind() == "StatefulSet" && templates != nil
 	})
 	if hasVolumes && s.BackupsOff != nil && s.BackupsOff(ctx) {
-		s.warnings = append(s.warnings, "the volumes have no backup, because the cluster's backups are off: see `peer help backup`")
+		s.warn(warning.Inherent, "the volumes have no backup, because the cluster's backups are off: see `peer help backup`")
 	}
 }
 
@@ -189,7 +190,7 @@ func (s *session) trim(ctx context.Context, h record.History, next *record.Recor
 		options := metav1.NewPreconditionDeleteOptions(string(r.Pointer().UID))
 		err := s.own.CoreV1().Secrets(s.namespace).Delete(ctx, record.SecretName(r.Name, r.Revision), *options)
 		if err != nil && !apierrors.IsNotFound(err) {
-			s.warn("the record of revision %d was not deleted: %v", r.Revision, err)
+			s.warn(warning.Cost, "the record of revision %d was not deleted: %v", r.Revision, err)
 		}
 	}
 }
@@ -298,7 +299,7 @@ func (s *session) warnOfUnready(ctx context.Context, head *record.Record) []stri
 	}
 	waiting, _ := s.progress(ctx, head, slices.Concat(watched(head), excused(head)))
 	for _, line := range waiting {
-		s.warn("not ready: %s", line)
+		s.warn(warning.Failed, "not ready: %s", line)
 	}
 	return waiting
 }

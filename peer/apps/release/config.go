@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/rules/cronjobs"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
 	"shoal/peer/wire/releaseapi/record"
@@ -84,6 +85,6 @@ func (s *session) warnOfMissingConfig(ctx context.Context, o manifest.Object, ch
 		}
 	}
 	for _, name := range slices.Sorted(slices.Values(missing)) {
-		s.warn("the new pods of %s cannot start: %s does not exist", o.Ref(), name)
+		s.warn(warning.Unavailable, "the new pods of %s cannot start: %s does not exist", o.Ref(), name)
 	}
 }

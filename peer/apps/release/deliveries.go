@@ -15,6 +15,7 @@ import (
 
 	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/delivery"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
 )
@@ -116,10 +117,10 @@ func (s *session) offer(planner *delivery.Planner, use delivery.Use, offer deliv
 	last := planner.Last(use)
 	deletions, kept := planner.Offer(use, offer).Lines(dir)
 	for _, line := range deletions {
-		s.warn("%s", line)
+		s.warn(warning.Surprise, "%s", line)
 	}
 	if kept != "" {
-		s.warn("%s", kept)
+		s.warn(warning.Surprise, "%s", kept)
 	}
 	s.warnOfUnrecordedFiles(dir, last, use, offer)
 }

@@ -11,6 +11,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/rules/composepod"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
 	"shoal/peer/wire/releaseapi/record"
@@ -39,10 +40,10 @@ func (s *session) checkJobs(ctx context.Context, d *draft, head *record.Record, 
 			return err
 		case !isOnFirstAttempt(&job, pods.Items) || d.keepsRunning(job.Labels[composepod.ServiceLabel]):
 		case d.Remove || s.interruptsJobs:
-			s.warn("%s is still running, and is interrupted", item.Ref)
+			s.warn(warning.Accepted, "%s is still running, and is interrupted", item.Ref)
 		case dryRun:
 			d.abandoned = d.abandoned[:len(d.abandoned)-1]
-			s.warn("%s of revision %d is still running; the commit waits for it", item.Ref, item.Written)
+			s.warn(warning.Surprise, "%s of revision %d is still running; the commit waits for it", item.Ref, item.Written)
 		default:
 			return refusal(http.StatusConflict, releaseapi.ReasonJobRunning, "%s of revision %d is still running", item.Ref, item.Written)
 		}

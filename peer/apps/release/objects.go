@@ -13,6 +13,7 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"shoal/internal/rules/delivery"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
 	"shoal/peer/wire/releaseapi/record"
@@ -79,7 +80,7 @@ func (w writer) apply(ctx context.Context, o manifest.Object) (change releaseapi
 	if live == nil || !owned {
 		item.Adopted = live != nil && !managed(live)
 		if item.Adopted {
-			w.warn("%s already exists and becomes part of the release", o.Ref())
+			w.warn(warning.Surprise, "%s already exists and becomes part of the release", o.Ref())
 		}
 	}
 	item.Ref, item.Resource, item.UID, item.Digest = o.Ref(), resource.Resource, after.GetUID(), record.Digest(o)
@@ -135,7 +136,7 @@ func (w writer) applyJob(ctx context.Context, client dynamic.ResourceInterface, 
 			return change, nil, err
 		}
 		if !hasCondition(live, batchv1.JobComplete) {
-			w.warn("%s has not finished; it is stopped and replaced", o.Ref())
+			w.warn(warning.Downtime, "%s has not finished; it is stopped and replaced", o.Ref())
 		}
 	}
 	change = releaseapi.Change{Ref: o.Ref(), Action: releaseapi.Replace}

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/client-go/kubernetes"
 
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/health"
 	"shoal/peer/diagnose"
 	"shoal/peer/wire/releaseapi"
@@ -143,7 +144,7 @@ func (f *follower) succeed(ctx context.Context, r *record.Record) error {
 	}
 	s, err := f.asSender(ctx, r)
 	if errors.As(err, new(manifest.Problems)) {
-		r.Warnings = append(r.Warnings, "nothing was pruned: "+err.Error())
+		r.Warnings = append(r.Warnings, warning.Cost.Textf("nothing was pruned: %v", err))
 		return f.updateRecord(ctx, r)
 	} else if err != nil {
 		return err
@@ -187,7 +188,7 @@ func (w writer) prune(ctx context.Context, items record.Inventory) (remaining re
 			return nil, err
 		} else if err != nil {
 			remaining = append(remaining, item)
-			w.warn("%s: %v", item.Ref, err)
+			w.warn(warning.Cost, "%s: %v", item.Ref, err)
 		}
 	}
 	return remaining, nil

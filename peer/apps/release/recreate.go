@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/consensus/store"
+	"shoal/internal/warning"
 	"shoal/peer/api/loopback"
 	"shoal/peer/api/storage"
 	"shoal/peer/diagnose"
@@ -110,7 +111,7 @@ func (s *session) prepareClaim(ctx context.Context, v *version) error {
 		v.keepsUID = true
 	default:
 		unstructured.RemoveNestedField(v.Object.Object, "spec", "volumeName")
-		s.warn("%s starts empty: its volume %s was deleted or has another claim", v.Ref(), name)
+		s.warn(warning.LostData, "%s starts empty: its volume %s was deleted or has another claim", v.Ref(), name)
 	}
 	return nil
 }
@@ -138,7 +139,7 @@ func (s *session) recreate(ctx context.Context, v version, dryRun bool) error {
 	if v.Kind() == manifest.Service && apierrors.IsInvalid(err) {
 		dropAddresses(v.Object)
 		if _, err = client.Create(creating, v.Unstructured, options); err == nil {
-			s.warn("%s gets a new cluster IP and new node ports, because an old one is in use", v.Ref())
+			s.warn(warning.Unavailable, "%s gets a new cluster IP and new node ports, because an old one is in use", v.Ref())
 		}
 	}
 	if err != nil || dryRun || len(v.managedFields) == 0 {
@@ -148,7 +149,7 @@ func (s *session) recreate(ctx context.Context, v version, dryRun bool) error {
 	if err := setManagedFields(ctx, client, v.GetName(), v.managedFields); aborts(ctx, err) {
 		return err
 	} else if err != nil {
-		s.warn("%s lost its field managers: %v", v.Ref(), err)
+		s.warn(warning.Cost, "%s lost its field managers: %v", v.Ref(), err)
 	}
 	return nil
 }

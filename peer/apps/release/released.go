@@ -5,6 +5,7 @@ package release
 import (
 	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/delivery"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi/manifest"
 )
 
@@ -15,10 +16,11 @@ func (s *session) warnOfUnrecordedFiles(dir string, last delivery.Delivery, use 
 		return
 	}
 	if last.Source != "" && delivery.ImageOf(use.Source) != "" && (offer.Files == nil || last.Files == nil) {
-		s.warn("no file of %s is deleted from the volume, because a revision does not record which files it delivers", dir)
+		s.warn(warning.Cost, "no file of %s is deleted from the volume, because a revision does not record which files it delivers", dir)
 	}
 	if last.Partial && offer.Files != nil {
-		s.warn("the files of %s that only the present revision has stay in the volume, because that revision has not recorded them", dir)
+		s.warn(warning.Cost, "the files of %s that only the present revision has stay in the volume, because that revision has not recorded them",
+			dir)
 	}
 }
 

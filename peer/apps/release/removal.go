@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
 	"shoal/peer/wire/releaseapi/record"
@@ -143,11 +144,11 @@ func (s *session) addStopping(ctx context.Context, r *record.Record, out *releas
 		case !belongsTo(pod, r.Stopping):
 		case deleted != nil && now.After(deleted.Add(releaseapi.StopMargin)):
 			overdue = true
-			out.Warnings = append(out.Warnings, fmt.Sprintf("pod/%s is not gone after its grace period, and may still run on node %s",
+			out.Warnings = append(out.Warnings, warning.Incomplete.Textf("pod/%s is not gone after its grace period, and may still run on node %s",
 				pod.Name, pod.Spec.NodeName))
 		case deleted == nil && now.After(deadline):
 			overdue = true
-			out.Warnings = append(out.Warnings, fmt.Sprintf("pod/%s was not deleted within %s", pod.Name, r.Timeout))
+			out.Warnings = append(out.Warnings, warning.Incomplete.Textf("pod/%s was not deleted within %s", pod.Name, r.Timeout))
 		default:
 			out.Waiting = append(out.Waiting, fmt.Sprintf("pod/%s to stop", pod.Name))
 		}
@@ -156,7 +157,7 @@ func (s *session) addStopping(ctx context.Context, r *record.Record, out *releas
 		switch {
 		case !slices.Contains(r.Stopping, claim.UID) || claim.DeletionTimestamp == nil: // an undo creates a claim with its old UID
 		case overdue || now.After(deadline):
-			out.Warnings = append(out.Warnings, fmt.Sprintf("persistentvolumeclaim/%s is deleted when its pods are gone", claim.Name))
+			out.Warnings = append(out.Warnings, warning.Cost.Textf("persistentvolumeclaim/%s is deleted when its pods are gone", claim.Name))
 		default:
 			out.Waiting = append(out.Waiting, fmt.Sprintf("persistentvolumeclaim/%s to be deleted", claim.Name))
 		}

@@ -15,6 +15,7 @@ import (
 
 	"shoal/consensus/store"
 	"shoal/internal/rules/preview"
+	"shoal/internal/warning"
 	"shoal/peer/diagnose"
 	"shoal/peer/state/codec"
 	"shoal/peer/state/feed"
@@ -83,8 +84,8 @@ func (s *session) restoreNamespace(ctx context.Context, request releaseapi.UndoR
 				"its users could read the old Secrets, "+
 				"and the old RoleBindings would apply to it. Delete it first, or restore into it with --merge", s.namespace)
 		}
-		s.warn("namespace %s was created again: its users get access to the restored objects, the restored RoleBindings apply to its objects, "+
-			"and it keeps its present labels", s.namespace)
+		s.warn(warning.Accepted, "namespace %s was created again: its users get access to the restored objects, the restored RoleBindings apply to "+
+			"its objects, and it keeps its present labels", s.namespace)
 	}
 	wanted, err := s.readRestoration(ctx, d, all)
 	if err != nil {
@@ -160,14 +161,14 @@ func (s *session) readRestoration(ctx context.Context, d deletion, all map[strin
 			if kv, err = s.keptSecret(ctx, kv.Key, kv.Mod, history.End(d.ended.Time())); aborts(ctx, err) {
 				return wanted, err
 			} else if err != nil {
-				s.warn("secret/%s cannot be restored: %v", ref.Name, err)
+				s.warn(warning.Inherent, "secret/%s cannot be restored: %v", ref.Name, err)
 				continue
 			}
 		}
 		v, err := readVersion(kv)
 		switch {
 		case err != nil:
-			s.warn("%s %s cannot be restored: %v", ref.Kind, ref.Name, err)
+			s.warn(warning.Inherent, "%s %s cannot be restored: %v", ref.Kind, ref.Name, err)
 		case v.Kind() == manifest.Secret && v.Text("type") == releaseapi.RecordType:
 			if r := restoredRecord(kv); r != nil && all[r.Name].Last == 0 {
 				wanted.records = append(wanted.records, r)
@@ -176,7 +177,7 @@ func (s *session) readRestoration(ctx context.Context, d deletion, all map[strin
 		case v.skipped() == "":
 			wanted.objects = append(wanted.objects, v)
 		case len(v.GetOwnerReferences()) == 0:
-			s.warn("%s is not restored: %s", v.Ref(), v.skipped())
+			s.warn(warning.Inherent, "%s is not restored: %s", v.Ref(), v.skipped())
 		}
 	}
 	slices.SortFunc(wanted.objects, func(a, b version) int { return manifest.Order(a.Object, b.Object) })
@@ -208,7 +209,8 @@ func (s *session) warnOfTakenHostnames(ctx context.Context, objects []version) e
 	for _, other := range foreign.ingresses {
 		for _, rule := range other.Spec.Rules {
 			if ref, taken := wanted[rule.Host]; taken && other.Namespace != s.namespace {
-				s.warn("%s may not get its hostname %s back: Ingress %s/%s has it now", ref, rule.Host, other.Namespace, other.Name)
+				s.warn(warning.Unavailable, "%s may not get its hostname %s back: Ingress %s/%s has it now", ref, rule.Host, other.Namespace,
+					other.Name)
 			}
 		}
 	}
@@ -263,7 +265,7 @@ func (s *session) recreateAll(ctx context.Context, objects []version, dryRun, re
 		case aborts(ctx, err):
 			return nil, err
 		case err != nil:
-			s.warn("%s cannot be restored: %v", v.Ref(), err)
+			s.warn(warning.WrongResult, "%s cannot be restored: %v", v.Ref(), err)
 		default:
 			changes = append(changes, *change)
 		}
@@ -278,8 +280,8 @@ func (s *session) restoreExisting(ctx context.Context, v version, live *unstruct
 	}
 	name, _, _ := unstructured.NestedString(live.Object, "spec", "volumeName")
 	if v.Kind() == manifest.Claim && name != v.Text("spec", "volumeName") {
-		s.warn("%s exists again without its old volume; if that volume is kept, save the new claim's files with `peer volume export`, "+
-			"then delete the claim and restore again", v.Ref())
+		s.warn(warning.LostData, "%s exists again without its old volume; if that volume is kept, save the new claim's files with `peer volume "+
+			"export`, then delete the claim and restore again", v.Ref())
 	}
 	return &releaseapi.Change{Ref: v.Ref(), Action: releaseapi.Unchanged}, nil
 }

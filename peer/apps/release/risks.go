@@ -3,11 +3,11 @@ package release
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
+	"shoal/internal/warning"
 	"shoal/internal/writers"
 	"shoal/peer/apps/release/health"
 	"shoal/peer/wire/releaseapi"
@@ -18,7 +18,7 @@ import (
 // warnOfRisks names what a rollback or an undo cannot revert.
 func (b *batch) warnOfRisks(ctx context.Context, d *draft, h record.History) {
 	if head := h.Head(); head != nil && !head.State.Final() {
-		b.warn("revision %d by %s is still in progress, and this one supersedes it", head.Revision, head.Sender.Username)
+		b.warn(warning.Surprise, "revision %d by %s is still in progress, and this one supersedes it", head.Revision, head.Sender.Username)
 	}
 	if d.storeVariables != nil { // no version changes
 		return
@@ -36,7 +36,7 @@ func (b *batch) warnOfRisks(ctx context.Context, d *draft, h record.History) {
 		data := dataOf(o)
 		switch {
 		case d.reverting && o.Kind() == manifest.Claim && action == releaseapi.Create:
-			b.warn("%s was deleted, and starts empty", o.Ref())
+			b.warn(warning.LostData, "%s was deleted, and starts empty", o.Ref())
 		case d.reverting && data != "" && (restarts || action == releaseapi.Create):
 			untouched := func(t writers.Target) bool { return !slices.ContainsFunc(written, t.Overlaps) }
 			if shared := slices.DeleteFunc(manifest.HoldingsOf(o).Targets, untouched); len(shared) > 0 {
@@ -44,9 +44,9 @@ func (b *batch) warnOfRisks(ctx context.Context, d *draft, h record.History) {
 			}
 		case d.reverting || d.NoRollback || good == nil || slices.Contains(d.NoRollbackFor, o.Ref()):
 		case o.Kind() == manifest.Job && (action == releaseapi.Create || action == releaseapi.Replace):
-			b.warn("a rollback does not undo what %s does; if the previous version cannot run after it, use --no-rollback", o.Ref())
+			b.warn(warning.Inherent, "a rollback does not undo what %s does; if the previous version cannot run after it, use --no-rollback", o.Ref())
 		case data != "" && slices.Contains(good.Objects, o.Ref()) && (restarts || item.Written > good.Revision):
-			b.warn("a rollback returns %s to its previous version, but not the data in %s; if the new version migrates that data, "+
+			b.warn(warning.Inherent, "a rollback returns %s to its previous version, but not the data in %s; if the new version migrates that data, "+
 				"use --no-rollback-for %s", o.Ref(), data, o.GetName())
 		}
 		if d.reverting && action != releaseapi.Unchanged {
@@ -81,13 +81,14 @@ func (b *batch) warnOfUnmountedClaims(d *draft, written []writers.Target) {
 	for _, target := range written {
 		if !known[target.Claim] {
 			known[target.Claim] = true
-			b.warn("the earlier revision does not write to %s: its data stays there, and a second `peer undo` mounts it again", target)
+			b.warn(warning.Surprise, "the earlier revision does not write to %s: its data stays there, and a second `peer undo` mounts it again",
+				target)
 		}
 	}
 }
 
 func (s *session) warnOfDowngrade(ref releaseapi.Ref, data string) {
-	s.warn("%s returns to an earlier version, which may not be able to read what the present one wrote to %s", ref, data)
+	s.warn(warning.Inherent, "%s returns to an earlier version, which may not be able to read what the present one wrote to %s", ref, data)
 }
 
 func (b *batch) changeOf(ref releaseapi.Ref) *releaseapi.Change {
@@ -147,7 +148,7 @@ func (b *batch) excuseUnready(ctx context.Context, d *draft, h record.History) e
 	for i := range b.inventory {
 		if cause, down := unready[b.inventory[i].Ref]; down {
 			b.inventory[i].Down = true
-			b.warn("%s is unchanged and already not ready, so the release does not wait for it: %s", b.inventory[i].Ref, cause)
+			b.warn(warning.Failed, "%s is unchanged and already not ready, so the release does not wait for it: %s", b.inventory[i].Ref, cause)
 		}
 	}
 	return err
@@ -180,7 +181,7 @@ func (s *Service) stillDown(ctx context.Context, r *record.Record) (string, erro
 	for _, item := range items {
 		if cause, down := causes[item.Ref]; down {
 			names = append(names, item.String())
-			r.Warnings = append(r.Warnings, fmt.Sprintf("not ready: %s: %s", item.Ref, cause))
+			r.Warnings = append(r.Warnings, warning.Failed.Textf("not ready: %s: %s", item.Ref, cause))
 		}
 	}
 	return strings.Join(names, ", "), err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
 	"shoal/peer/wire/releaseapi/record"
@@ -85,7 +86,7 @@ func (w writer) revert(ctx context.Context, objects []manifest.Object, refs []re
 	}
 	for _, item := range staying {
 		if w.changed(item) {
-			w.warn("%s existed before the release took it over, so it was neither deleted nor reverted", item.Ref)
+			w.warn(warning.Surprise, "%s existed before the release took it over, so it was neither deleted nor reverted", item.Ref)
 		}
 	}
 	if _, err := w.stopFormerWriters(ctx); err != nil {
@@ -113,9 +114,9 @@ func (w writer) reapply(ctx context.Context, o manifest.Object) (record.Item, er
 	switch data := dataOf(o); {
 	case err != nil:
 	case change.Action == releaseapi.Create:
-		w.warn("%s had been deleted, and the rollback created it again", o.Ref())
+		w.warn(warning.Surprise, "%s had been deleted, and the rollback created it again", o.Ref())
 	case change.Restarts && data != "":
-		w.warn("%s runs its previous version again, on what the failed version left in %s", o.Ref(), data)
+		w.warn(warning.Inherent, "%s runs its previous version again, on what the failed version left in %s", o.Ref(), data)
 	}
 	item.Written = w.revision
 	return item, err

@@ -12,6 +12,7 @@ import (
 	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/cronjobs"
 	"shoal/internal/rules/rollout"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi/manifest"
 	"shoal/placement"
 )
@@ -51,7 +52,7 @@ func (w writer) dropStuckRuns(ctx context.Context, cronJob manifest.Object) erro
 		if err := w.own.BatchV1().Jobs(w.namespace).Delete(ctx, job.Name, options); err != nil && !apierrors.IsNotFound(err) {
 			return err
 		}
-		w.warn("job/%s cannot start and is deleted; the next run has the new version", job.Name)
+		w.warn(warning.Failed, "job/%s cannot start and is deleted; the next run has the new version", job.Name)
 	}
 	return nil
 }

@@ -3,7 +3,6 @@ package release
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -20,6 +19,7 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"shoal/internal/sleep"
+	"shoal/internal/warning"
 	"shoal/peer/api/storage"
 	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
@@ -55,10 +55,12 @@ func (s *Service) newSession(namespace string, u user.Info) (*session, error) {
 }
 
 // HandleWarningHeader implements rest.WarningHandler.
-func (s *session) HandleWarningHeader(_ int, _, text string) { s.warn("%s%s", s.subject, text) }
+func (s *session) HandleWarningHeader(_ int, _, text string) {
+	s.warn(warning.Relayed, "%s%s", s.subject, text)
+}
 
-func (s *session) warn(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); !slices.Contains(s.warnings, text) {
+func (s *session) warn(class warning.Class, format string, args ...any) {
+	if text := class.Textf(format, args...); !slices.Contains(s.warnings, text) {
 		s.warnings = append(s.warnings, text)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"shoal/internal/rules/delivery"
 	"shoal/internal/rules/localvolume"
 	"shoal/internal/rules/reclaim"
+	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
 	"shoal/placement/replvol"
@@ -41,8 +42,8 @@ func (s *session) checkSpace(ctx context.Context, d *draft) error {
 		volume, size := s.replicatedVolumeOf(pv), claim.Spec.Resources.Requests.Storage().Value()
 		grows := volume != nil && size > live.Spec.Resources.Requests.Storage().Value()
 		if pv != nil && !grows {
-			if warning := s.deliveryWarning(ctx, pv, deliverySize(live, &claim)); warning != "" {
-				s.warn("%s %s", o.Ref(), warning)
+			if text := s.deliveryWarning(ctx, pv, deliverySize(live, &claim)); text != "" {
+				s.warn(warning.LostData, "%s %s", o.Ref(), text)
 			}
 		}
 		if d.reverting || !grows && (live != nil || !s.isReplicatedComposeClaim(ctx, &claim)) {

@@ -17,6 +17,7 @@ import (
 
 	"shoal/consensus/store"
 	"shoal/internal/rules/composepod"
+	"shoal/internal/warning"
 	"shoal/peer/diagnose"
 	"shoal/peer/state/history"
 	"shoal/peer/wire/releaseapi"
@@ -42,7 +43,7 @@ func (w writer) applyStopped(ctx context.Context, client dynamic.ResourceInterfa
 	before := manifest.Object{Unstructured: live}
 	stopped := manifest.Replicas(before) == 0 || before.Text(stopSelector...) != ""
 	if stopped && w.reverting {
-		w.warn("%s stays stopped; `peer start` starts it", o.Ref())
+		w.warn(warning.Surprise, "%s stays stopped; `peer start` starts it", o.Ref())
 		switch o.Unstructured = o.DeepCopy(); o.Kind() {
 		case manifest.Deployment:
 			err = unstructured.SetNestedField(o.Object, int64(0), "spec", "replicas")

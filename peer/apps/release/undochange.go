@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"shoal/consensus/store"
+	"shoal/internal/warning"
 	"shoal/peer/diagnose"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/history"
@@ -249,11 +250,11 @@ func patchObject(ctx context.Context, client dynamic.ResourceInterface, live *un
 func (s *session) undoDeletion(ctx context.Context, e edit, old version, live *unstructured.Unstructured,
 	dryRun bool) (*releaseapi.Change, error) {
 	if why := old.skipped(); why != "" {
-		s.warn("%s is not restored: %s", old.Ref(), why)
+		s.warn(warning.Inherent, "%s is not restored: %s", old.Ref(), why)
 		return nil, nil
 	}
 	if live != nil {
-		s.warn("%s exists again and stays as it is", old.Ref())
+		s.warn(warning.Surprise, "%s exists again and stays as it is", old.Ref())
 		return nil, nil
 	}
 	if err := s.checkSuccessors(ctx, old, e); err != nil {

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/consensus/store"
+	"shoal/internal/warning"
 	"shoal/peer/diagnose"
 	"shoal/peer/state/history"
 	"shoal/peer/wire/releaseapi"
@@ -79,7 +80,7 @@ func (s *session) undoRevision(ctx context.Context, request releaseapi.UndoReque
 		return nil, refuse("no good revision before revision %d of release %s is recorded", revision.Number, revision.Name)
 	default:
 		request.ToRevision = r.Good.Revision
-		s.warn("this also reverts all later revisions, up to revision %d", h.Head().Revision)
+		s.warn(warning.Surprise, "this also reverts all later revisions, up to revision %d", h.Head().Revision)
 	}
 	return s.undoRelease(ctx, request, revision.Name, all, dryRun)
 }

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"shoal/internal/rules/composepod"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 	"shoal/peer/state/history"
 	"shoal/peer/wire/releaseapi"
@@ -210,7 +211,8 @@ func (s *session) deployVariables(ctx context.Context, d *draft, all map[string]
 	current := h.Current()
 	s.warnings = variableWarnings(plan)
 	for _, name := range plan.Select(variables.IsHeld) {
-		s.warn("%s keeps its deployed value until the next `peer up`, because it is used in %s", name, strings.Join(plan.Variable(name).Fixed, ", "))
+		s.warn(warning.Surprise, "%s keeps its deployed value until the next `peer up`, because it is used in %s", name,
+			strings.Join(plan.Variable(name).Fixed, ", "))
 	}
 	applied := plan.Select(func(v releaseapi.Variable) bool { return v.Pending && !variables.IsHeld(v) })
 	objects, usages, err := plan.Apply(h.Head().Reverted) // only a good revision ends the problem of a failed one
@@ -256,7 +258,7 @@ func (s *session) deployVariables(ctx context.Context, d *draft, all map[string]
 func (s *session) warnOfStoredVariables(changes []history.Change) {
 	isStored := func(c history.Change) bool { return releaseapi.IsVariablesSecret(path.Base(c.Key)) }
 	if slices.ContainsFunc(lastBurst(changes, s.user.GetName()), isStored) {
-		s.warn("this does not revert your last change of the stored variables; `peer env set` corrects a stored value")
+		s.warn(warning.WrongResult, "this does not revert your last change of the stored variables; `peer env set` corrects a stored value")
 	}
 }
 
@@ -264,6 +266,6 @@ func (s *session) warnOfStoredVariables(changes []history.Change) {
 func (s *session) warnOfKeptVariables(ctx context.Context, release string) {
 	stored, err := s.readSecret(ctx, releaseapi.VariablesSecret(release))
 	if err == nil && len(variables.Read(stored.Data).Names()) > 0 {
-		s.warn("the stored variables are not reverted, and the next deployment uses their present values")
+		s.warn(warning.WrongResult, "the stored variables are not reverted, and the next deployment uses their present values")
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"shoal/internal/warning"
 	"shoal/peer/backup/target"
 	"shoal/peer/wire/backupplan"
 )
@@ -33,7 +34,7 @@ func (k *Scheduler) Inspect(ctx context.Context, to string) (warnings []string) 
 	}
 	if marked {
 		if err := target.WriteMarker(ctx, place, k.Cluster); err != nil {
-			warnings = append(warnings, "a test write failed, so backups will probably fail too: "+err.Error())
+			warnings = append(warnings, warning.Failed.Textf("a test write failed, so backups will probably fail too: %v", err))
 		}
 	}
 	return append(warnings, target.CheckVersioning(ctx, place)...)

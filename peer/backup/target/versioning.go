@@ -8,6 +8,8 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/lifecycle"
+
+	"shoal/internal/warning"
 )
 
 const versioningManual = " (peer help backup-restore versioning)"
@@ -23,7 +25,8 @@ func CheckVersioning(ctx context.Context, place Depot) (warnings []string) {
 	}
 	versioning, err := b.client.GetBucketVersioning(ctx, b.Bucket)
 	if err == nil && !versioning.Enabled() {
-		warnings = append(warnings, "the bucket has no versioning, so the cluster's keys can overwrite every backup"+versioningManual)
+		warnings = append(warnings,
+			warning.Inherent.Textf("the bucket has no versioning, so the cluster's keys can overwrite every backup"+versioningManual))
 	}
 	config, err := b.client.GetBucketLifecycle(ctx, b.Bucket)
 	if err != nil && minio.ToErrorResponse(err).Code != "NoSuchLifecycleConfiguration" {
@@ -50,14 +53,16 @@ func lifecycleWarnings(rules []lifecycle.Rule, prefix string, versioned bool) (w
 		}
 	}
 	if versioned && !freesVersions {
-		warnings = append(warnings, "no lifecycle rule of the bucket expires noncurrent versions, so the retention frees no space"+versioningManual)
+		warnings = append(warnings,
+			warning.Cost.Textf("no lifecycle rule of the bucket expires noncurrent versions, so the retention frees no space"+versioningManual))
 	}
 	if expiresBlobs {
-		warnings = append(warnings, "a lifecycle rule of the bucket expires the image blobs that newer backups still need"+versioningManual)
+		warnings = append(warnings,
+			warning.LostData.Textf("a lifecycle rule of the bucket expires the image blobs that newer backups still need"+versioningManual))
 	}
 	if archiveClass != "" {
-		warnings = append(warnings, "a lifecycle rule of the bucket moves backup files to "+archiveClass+", from where no restore can read them, "+
-			"so newer backups must upload them again"+versioningManual)
+		warnings = append(warnings, warning.Cost.Textf("a lifecycle rule of the bucket moves backup files to %s, from where no restore can read "+
+			"them, so newer backups must upload them again"+versioningManual, archiveClass))
 	}
 	return warnings
 }

@@ -20,6 +20,7 @@ import (
 	"shoal/consensus/store"
 	"shoal/internal/cidrs"
 	"shoal/internal/rules/moves"
+	"shoal/internal/warning"
 	"shoal/peer/daemon/config"
 	"shoal/peer/host/datadir"
 	"shoal/peer/host/hostnet"
@@ -144,7 +145,7 @@ func (p *restorePlan) warnOfCollisions(progress func(string)) {
 	uses, _ := hostnet.Uses() // the peer reports the error
 	for _, cidr := range []netip.Prefix{p.cluster.ClusterCIDR, p.cluster.ServiceCIDR} {
 		if use, collides := cidrs.Collision(cidr, uses); collides {
-			progress(fmt.Sprintf("warning: this host's %s collides with the backup's CIDR %s, and is lost when the peer starts", use.What, cidr))
+			progress(warning.Unavailable.Linef("this host's %s collides with the backup's CIDR %s, and is lost when the peer starts", use.What, cidr))
 		}
 	}
 }

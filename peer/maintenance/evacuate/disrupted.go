@@ -16,6 +16,7 @@ import (
 
 	"shoal/internal/rules/moves"
 	"shoal/internal/sleep"
+	"shoal/internal/warning"
 )
 
 // recallDisruptions adds a step for each workload that a reboot or removal of any node has left down. Otherwise a script that retries would break
@@ -117,7 +118,7 @@ func (e Evacuator) awaitReady(ctx context.Context, workloads []moves.Readiness) 
 		err := pods.AwaitReady(ctx, []moves.Readiness{before}, nil)
 		switch down, isDown := errors.AsType[*NotReady](err); {
 		case isDown && e.AllowOutage:
-			pods.say("warning: %v", down)
+			pods.say("%s", warning.Accepted.Linef("%v", down))
 		case isDown:
 			return fmt.Errorf("%w. Repair the workload, or go on without it with %s", err, AllowOutageFlag)
 		case err != nil:

@@ -17,6 +17,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/warning"
 	"shoal/peer/registry/replicas"
 	"shoal/peer/wire/imageapi"
 )
@@ -81,18 +82,19 @@ func (c *call) PushManifest(ctx context.Context, _, tag string, data []byte, _ s
 			return ocispec.Descriptor{}, err
 		}
 		if nodes := c.Cluster.Platforms(ctx); len(nodes) > 0 && !slices.ContainsFunc(nodes, root.RunsOn) {
-			c.warn("no node can run this image: it is for %s, and the nodes are %s", strings.Join(root.Platforms, ", "), strings.Join(nodes, ", "))
+			c.warn(warning.Unavailable, "no node can run this image: it is for %s, and the nodes are %s", strings.Join(root.Platforms, ", "),
+				strings.Join(nodes, ", "))
 		}
 	}
 	if fewest < replicas.Wanted && c.Cluster.Degraded() {
-		c.warn("the image is on only one host, because no other is reachable")
+		c.warn(warning.Inherent, "the image is on only one host, because no other is reachable")
 	}
 	return describe(root.MediaType, root.Blob), nil
 }
 
 // warn adds a warning in the form that the specification defines.
-func (c *call) warn(format string, args ...any) {
-	c.header.Add("Warning", fmt.Sprintf("299 - %q", fmt.Sprintf(format, args...)))
+func (c *call) warn(class warning.Class, format string, args ...any) {
+	c.header.Add("Warning", fmt.Sprintf("299 - %q", class.Textf(format, args...)))
 }
 
 // checkManifest verifies that the namespace has all that the manifest lists. It returns the manifest's spec, and those of its descendants.

@@ -20,6 +20,7 @@ import (
 	"shoal/internal/bytesize"
 	"shoal/internal/rules/localvolume"
 	"shoal/internal/sleep"
+	"shoal/internal/warning"
 	"shoal/peer/node"
 	"shoal/peer/wire/releaseapi"
 	"shoal/placement"
@@ -77,7 +78,7 @@ func (m Migrator) Import(ctx context.Context, name, on string, options filetree.
 	}
 	m.clearLoss(ctx, pv)
 	if totals.Warning != "" {
-		m.say("Warning: %s.", totals.Warning)
+		m.say("%s", warning.Relayed.Sentencef("%s.", totals.Warning))
 	}
 	m.say("Imported %d files (%s) into claim %s on %s.", totals.Files, bytesize.Format(totals.Bytes), name, at.Node)
 	return nil

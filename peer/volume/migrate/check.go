@@ -16,6 +16,7 @@ import (
 	"shoal/internal/rules/moves"
 	"shoal/internal/rules/podvolumes"
 	"shoal/internal/rules/reclaim"
+	"shoal/internal/warning"
 	"shoal/peer/maintenance/evacuate"
 	"shoal/peer/wire/adminapi"
 	"shoal/placement"
@@ -165,7 +166,7 @@ func (m Migrator) checkUsers(ctx context.Context, s set, request Request, interr
 		err = m.prepare(ctx, s, view, advice.Relocation{Idle: idle}, request.DryRun)
 	}
 	if err != nil {
-		m.say("Warning: %v.", err)
+		m.say("%s", warning.Unavailable.Sentencef("%v.", err))
 	}
 	if strict {
 		for _, j := range s {

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"shoal/internal/warning"
 )
 
 // Config is the setting dns-names. Names are lower case, without a final dot.
@@ -123,7 +125,7 @@ func (s Status) Warnings(node string, leaves bool) (warnings []string) {
 		if leaves {
 			effect = "remove the address from the " + Type(address) + " records, or visitors fail, or reach the address's next owner"
 		}
-		warnings = append(warnings, fmt.Sprintf("DNS points %s at %s (%s): %s", List(names), node, address, effect))
+		warnings = append(warnings, warning.Unavailable.Textf("DNS points %s at %s (%s): %s", List(names), node, address, effect))
 	}
 	return warnings
 }

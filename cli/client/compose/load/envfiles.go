@@ -21,6 +21,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"shoal/internal/textfile"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 )
 
@@ -63,7 +64,7 @@ func ParseEnv(r io.Reader, name string, environ []string, stage Stage) (values m
 		})
 	})
 	if names := fromShell[FromShell]; len(names) > 0 {
-		warnings = append(warnings, fmt.Sprintf("%s takes %s from this shell", name, strings.Join(names, ", ")))
+		warnings = append(warnings, warning.Surprise.Textf("%s takes %s from this shell", name, strings.Join(names, ", ")))
 	}
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		if invalid := variables.CheckName(key); err == nil && invalid != nil && !strings.HasPrefix(key, variables.ComposePrefix) {
@@ -180,8 +181,8 @@ func parseEnv(r io.Reader, name string, into map[string]string, lookup func(stri
 		value, set := into[key] // which the parser would otherwise look up itself
 		if !set && lines()[key] > 0 {
 			// What follows a $ in a password is part of the password, so the warning has only the line.
-			logrus.WithField(hiddenName, key).Warnf("%s, line %d: a $ begins the name of a variable that is not set, and is replaced by nothing "+
-				"(for a literal $, use single quotes)", name, lines()[key])
+			logrus.WithField(hiddenName, key).Warn(warning.Surprise.Textf("%s, line %d: a $ begins the name of a variable that is not set, and is "+
+				"replaced by nothing (for a literal $, use single quotes)", name, lines()[key]))
 		}
 		return value, set
 	})

@@ -16,6 +16,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"shoal/cli/client/compose"
+	"shoal/internal/warning"
 )
 
 // library guards compose-go's global state: its parsers of env files, and the logger that gets its warnings.
@@ -128,7 +129,7 @@ func (c *collector) warnings() []string {
 	if len(c.unset) == 0 {
 		return c.others
 	}
-	return append(c.others, fmt.Sprintf(unsetWarning+"%s (for a literal $, write $$, or use single quotes in an env file)",
+	return append(c.others, warning.Surprise.Textf(unsetWarning+"%s (for a literal $, write $$, or use single quotes in an env file)",
 		strings.Join(slices.Compact(c.unset), ", ")))
 }
 
@@ -142,5 +143,5 @@ func LacksEnvFile(err error) bool {
 // LacksVariables reports whether variables that are not set may be the cause of Project's error.
 func LacksVariables(err error, warnings []string) bool {
 	return errors.As(err, new(*template.MissingRequiredError)) ||
-		slices.ContainsFunc(warnings, func(warning string) bool { return strings.HasPrefix(warning, unsetWarning) })
+		slices.ContainsFunc(warnings, func(text string) bool { return strings.HasPrefix(text, unsetWarning) })
 }

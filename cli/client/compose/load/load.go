@@ -23,6 +23,7 @@ import (
 
 	"shoal/cli/client/compose"
 	"shoal/internal/textfile"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 )
 
@@ -187,7 +188,7 @@ func (o Options) load(ctx context.Context, l *loaded) (*compose.Project, error) 
 	if err := checkProfiles(project, profiles); err != nil && len(o.Profiles) > 0 {
 		return nil, fmt.Errorf("--profile: %w", err)
 	} else if err != nil { // the variable may be meant for several projects
-		logrus.Warnf("%s: %v", consts.ComposeProfiles, err)
+		logrus.Warn(warning.Ignored.Textf("%s: %v", consts.ComposeProfiles, err))
 	}
 	for _, name := range o.Skip {
 		if all := project.AllServices(); all[name].Name == "" {

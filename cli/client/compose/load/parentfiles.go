@@ -17,6 +17,7 @@ import (
 
 	"shoal/cli/client/compose"
 	"shoal/internal/rules/delivery"
+	"shoal/internal/warning"
 )
 
 // fileUse is a local path that a service names.
@@ -95,7 +96,8 @@ func (all *fileClasses) of(ctx context.Context, file string) delivery.Class {
 	name := filepath.Base(file)
 	files, err := Classify(ctx, all.dir, filepath.Dir(file), []string{name})
 	if err != nil && len(all.warnings) == 0 {
-		all.warnings = append(all.warnings, fmt.Sprintf("Git failed, so only env files and secrets are compared with the project: %v", err))
+		all.warnings = append(all.warnings, warning.Exposure.Textf("Git failed, so only env files and secrets are compared with the project: %v",
+			err))
 	}
 	all.known[file] = files[name].Class
 	if relative, _ := filepath.Rel(all.dir, file); files[name].Class == delivery.Unversioned && !filepath.IsLocal(relative) {

@@ -15,6 +15,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"shoal/cli/client/compose"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 )
 
@@ -154,7 +155,7 @@ func (o Options) withPreviewReferences() Options {
 		o.Stored[name] = previewReference.ReplaceAllStringFunc(o.Stored[name], func(reference string) string {
 			value, set := own[strings.Trim(reference, "${}")]
 			if !set {
-				logrus.Warnf("the stored %s refers to %s, but no service of that name has a URL", name, reference)
+				logrus.Warn(warning.Unavailable.Textf("the stored %s refers to %s, but no service of that name has a URL", name, reference))
 				return reference
 			}
 			return value

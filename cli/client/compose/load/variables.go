@@ -13,6 +13,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"shoal/cli/client/compose"
+	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 )
 
@@ -228,7 +229,7 @@ func (v *Variables) Findings(scope Scope) (findings []compose.Finding) {
 			path := "services." + service + "." + key
 			if names := confidential[key]; len(names) > 0 {
 				findings = append(findings, compose.Finding{
-					Severity: compose.Warning, Key: path, Message: fmt.Sprintf(text, strings.Join(names, ", ")),
+					Severity: compose.Warning, Key: path, Message: warning.Exposure.Textf(text, strings.Join(names, ", ")),
 					Remedy: "pass it in `environment`; a shell command reads it as $$" + names[0],
 				})
 			}
@@ -240,7 +241,7 @@ func (v *Variables) Findings(scope Scope) (findings []compose.Finding) {
 	for _, source := range slices.Sorted(maps.Keys(hidden)) {
 		findings = append(findings, compose.Finding{
 			Severity: compose.Warning, Key: "variables",
-			Message: fmt.Sprintf("the stored values of %s override other values in %s", strings.Join(hidden[source], ", "), source),
+			Message: warning.Surprise.Textf("the stored values of %s override other values in %s", strings.Join(hidden[source], ", "), source),
 			Remedy:  "`peer env set` changes a stored value, and after `peer env unset` the other one applies",
 		})
 	}
@@ -250,15 +251,15 @@ func (v *Variables) Findings(scope Scope) (findings []compose.Finding) {
 // ineffective names the stored variables that no service gets, those that an env file contradicts, and those that choose an image instead of
 // the pipeline.
 func (v *Variables) ineffective(scope Scope) (findings []compose.Finding) {
-	warn := func(key, message string) {
-		findings = append(findings, compose.Finding{Severity: compose.Warning, Key: key, Message: message})
+	warn := func(class warning.Class, key, message string) {
+		findings = append(findings, compose.Finding{Severity: compose.Warning, Key: key, Message: class.Textf("%s", message)})
 	}
 	stored := v.options.Stored
 	for _, service := range v.deployed(scope) {
 		for _, u := range v.uses[service] {
 			if source := v.overridden[u.name]; u.key == "image" && source != "" && (source == FromShell || len(v.options.EnvFiles) > 0) {
-				warn("services."+service+".image", fmt.Sprintf("the image of the stored %s is deployed, and not the one that %s asks for; "+
-					"if each deployment chooses it, run `peer env unset %[1]s`", u.name, v.shortName(source)))
+				warn(warning.WrongResult, "services."+service+".image", fmt.Sprintf("the image of the stored %s is deployed, and not the one that "+
+					"%s asks for; if each deployment chooses it, run `peer env unset %[1]s`", u.name, v.shortName(source)))
 			}
 		}
 		environment := v.project.Services[service].Environment.ToMapping()
@@ -270,11 +271,11 @@ func (v *Variables) ineffective(scope Scope) (findings []compose.Finding) {
 			}
 		}
 		for _, file := range slices.Sorted(maps.Keys(contradicted)) {
-			warn("variables", variables.Contradicted(service, file, contradicted[file]))
+			warn(warning.Relayed, "variables", variables.Contradicted(service, file, contradicted[file]))
 		}
 	}
 	if unused := v.unused(); len(unused) > 0 && !v.incomplete {
-		warn("variables", variables.Unused(unused))
+		warn(warning.Relayed, "variables", variables.Unused(unused))
 	}
 	return findings
 }

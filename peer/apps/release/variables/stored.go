@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"shoal/internal/warning"
 )
 
 const (
@@ -134,7 +136,7 @@ func (s Stored) Outdated(edit map[string]string) (lines []string) {
 		}
 		for _, name := range s.Names() {
 			if _, edited := edit[name]; !edited && strings.Contains(s[name], ":"+s[password]+"@") {
-				lines = append(lines, fmt.Sprintf("the stored %s contains the old value of %s: set both", name, password))
+				lines = append(lines, warning.Unavailable.Textf("the stored %s contains the old value of %s: set both", name, password))
 			}
 		}
 	}
@@ -175,11 +177,11 @@ func Check(values map[string]string) error {
 
 // Unused is the warning about stored variables that no service gets.
 func Unused(names []string) string {
-	return "no service gets the stored " + strings.Join(names, ", ")
+	return warning.Ignored.Textf("no service gets the stored %s", strings.Join(names, ", "))
 }
 
 // Contradicted is the warning about stored variables for which a service gets the value of an env file.
 func Contradicted(service, file string, names []string) string {
-	return fmt.Sprintf("service %s gets %s from %s, and not the stored value; after `peer env import %[3]s`, stored variables replace that file's",
-		service, strings.Join(names, ", "), file)
+	return warning.WrongResult.Textf("service %s gets %s from %s, and not the stored value; after `peer env import %[3]s`, stored variables replace "+
+		"that file's", service, strings.Join(names, ", "), file)
 }
