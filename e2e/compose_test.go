@@ -251,7 +251,7 @@ func composePinsImages(t *testing.T, first *project) {
 		must(t, err)
 		image, err := mutate.Config(base, v1.Config{
 			Cmd: []string{"/bin/e2e", "pause"}, Env: []string{"PATH=/bin", "VERSION=" + version}, Volumes: map[string]struct{}{"/root": {}},
-			Healthcheck: &v1.HealthConfig{Test: []string{"CMD-SHELL", "echo $VERSION >/tmp/checked"}},
+			Healthcheck: &v1.HealthConfig{Test: []string{"CMD-SHELL", "echo $VERSION >/tmp/checked"}, Interval: time.Second},
 		})
 		must(t, err)
 		reference, _, err := registry.Add("pinned/app:latest", image, 0, 0)

@@ -197,6 +197,19 @@ func TestComposeKeys(t *testing.T) {
 	}
 }
 
+func TestServiceBeforeItsFirstHealthCheck(t *testing.T) {
+	p := newShop()
+	probe := &corev1.Probe{ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"check"}}}, PeriodSeconds: 120}
+	p.pod.Spec.Containers[0].StartupProbe, p.pod.Spec.Containers[0].ReadinessProbe = probe, probe
+	running := &corev1.ContainerStateRunning{}
+	running.StartedAt.Time = p.snapshot().At.Add(-time.Minute)
+	p.pod.Status.Conditions = nil
+	p.pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: p.pod.Spec.Containers[0].Name, State: corev1.ContainerState{Running: running}}}
+	if d := p.snapshot().starting(p.pod); d.reason != "waits for its first health check" || !strings.Contains(d.detail, "2m0s after its start") {
+		t.Errorf("it %s. %s", d.reason, d.detail)
+	}
+}
+
 func TestComposeVolumeNamesItsKey(t *testing.T) {
 	for source, want := range map[string]string{"volume my_rows": "volumes.my_rows.x-shoal.size", "path ./up": "x-shoal.volumes.size"} {
 		p := newShop()

@@ -17,6 +17,7 @@ import (
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/guest"
+	"shoal/internal/rules/probing"
 	"shoal/peer/health/alerts"
 	"shoal/peer/wire/releaseapi"
 	"shoal/placement"
@@ -287,6 +288,9 @@ func (p *Snapshot) starting(pod *corev1.Pod) diagnosis {
 			d.reason, d.code, d.detail = "fails its "+strings.ToLower(probe)+" probe", probe+"ProbeFailed", sentence(failed.Message)
 			d.step = probeStep(failed, "Check the probe's port and path, and the log: "+logsOf(pod, s.Name))
 			p.explainProbe(&d, pod, &s, failed.Message)
+		} else if first, pending := probing.FirstCheck(pod, &s); pending && p.At.Sub(s.State.Running.StartedAt.Time) < first {
+			d.reason = "waits for its first health check"
+			d.detail = fmt.Sprintf("The check runs once the container listens on a port beyond loopback, or %s after its start.", first)
 		}
 	}
 	for _, gate := range pod.Spec.ReadinessGates {

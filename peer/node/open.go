@@ -228,6 +228,7 @@ func (g *base) newAgent(s *podResources) (*pods.Agent, error) {
 	if !c.Platform.Simulated() {
 		config.Ulimits = ulimitRanges
 		config.Listeners = listenersOf
+		config.Serves = serves
 		config.ListensElsewhere = g.listensElsewhere
 	}
 	return pods.New(config)

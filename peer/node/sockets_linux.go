@@ -25,28 +25,34 @@ func waitingSockets(proc, protocol string) ([]netip.AddrPort, error) {
 		}
 	}
 	var found []netip.AddrPort
+	err := scanSockets(cmp.Or(proc, "/proc"), protocol, func(at netip.AddrPort, _ string) { found = append(found, at) })
+	return found, err
+}
+
+// scanSockets visits the sockets of [waitingSockets] in the tables of a directory of /proc.
+func scanSockets(proc, protocol string, visit func(at netip.AddrPort, inode string)) error {
 	for _, table := range []string{protocol, protocol + "6"} {
-		file, err := os.Open(filepath.Join(cmp.Or(proc, "/proc"), "net", table))
+		file, err := os.Open(filepath.Join(proc, "net", table))
 		if errors.Is(err, fs.ErrNotExist) { // no IPv6, or a simulated machine
 			continue
 		}
 		if err != nil {
-			return nil, err
+			return err
 		}
 		lines := bufio.NewScanner(file)
 		lines.Scan() // the header line
 		for lines.Scan() {
-			if at, waiting := parseSocket(lines.Text()); waiting {
-				found = append(found, at)
+			if at, inode, waiting := parseSocket(lines.Text()); waiting {
+				visit(at, inode)
 			} else if protocol == "tcp" {
 				break // the kernel lists listening sockets first, and there may be many others
 			}
 		}
 		if err := errors.Join(lines.Err(), file.Close()); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return found, nil
+	return nil
 }
 
 // From sock_diag(7): the size of inet_diag_req_v2 and the offset of its states, and the offsets of the local port and address in inet_diag_msg.
@@ -92,26 +98,31 @@ const (
 	stateClose  = "07"
 )
 
-// parseSocket parses one line of /proc/net/{tcp,udp}[6]: the local address, and whether the socket is listening or unconnected. Addresses
-// are 32-bit words in host byte order.
-func parseSocket(line string) (at netip.AddrPort, waiting bool) {
+const inodeField = 9
+
+// parseSocket parses one line of /proc/net/{tcp,udp}[6]: the local address, the inode, and whether the socket is listening or unconnected.
+// Addresses are 32-bit words in host byte order.
+func parseSocket(line string) (at netip.AddrPort, inode string, waiting bool) {
 	fields := strings.Fields(line)
+	if len(fields) > inodeField {
+		inode = fields[inodeField]
+	}
 	if len(fields) < 4 {
-		return at, false
+		return at, inode, false
 	}
 	words, number, _ := strings.Cut(fields[1], ":")
 	port, err := strconv.ParseUint(number, 16, 16)
 	if err != nil {
-		return at, false
+		return at, inode, false
 	}
 	var raw []byte
 	for ; len(words) >= 8; words = words[8:] {
 		word, err := strconv.ParseUint(words[:8], 16, 32)
 		if err != nil {
-			return at, false
+			return at, inode, false
 		}
 		raw = binary.NativeEndian.AppendUint32(raw, uint32(word))
 	}
 	addr, _ := netip.AddrFromSlice(raw) // any other length gives an invalid address, which matches nothing
-	return netip.AddrPortFrom(addr.Unmap(), uint16(port)), fields[3] == stateListen || fields[3] == stateClose
+	return netip.AddrPortFrom(addr.Unmap(), uint16(port)), inode, fields[3] == stateListen || fields[3] == stateClose
 }

@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/evacuation"
 	"shoal/internal/rules/filleddisk"
 	"shoal/placement"
@@ -187,6 +188,9 @@ func podFromTemplate(template *corev1.PodTemplateSpec, o owner) *corev1.Pod {
 	pod.Namespace = o.object.GetNamespace()
 	pod.GenerateName = o.object.GetName() + "-"
 	pod.Labels, pod.Annotations, pod.Finalizers = meta.Labels, meta.Annotations, meta.Finalizers
+	if period, set := o.object.GetAnnotations()[composepod.StartPeriodAnnotation]; set {
+		metav1.SetMetaDataAnnotation(&pod.ObjectMeta, composepod.StartPeriodAnnotation, period)
+	}
 	o.adopt(pod)
 	return pod
 }

@@ -19,6 +19,7 @@ import (
 	"k8s.io/utils/dump"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/reload"
 	"shoal/placement"
 )
@@ -97,6 +98,7 @@ func (r *rollout) annotateRevision(rs *appsv1.ReplicaSet) bool {
 	if rs.Annotations == nil {
 		rs.Annotations = map[string]string{}
 	}
+	delete(rs.Annotations, composepod.StartPeriodAnnotation) // new pods must not inherit one that the Deployment has lost
 	for key, value := range r.seen.Annotations {
 		if !slices.Contains(ownAnnotations, key) {
 			rs.Annotations[key] = value

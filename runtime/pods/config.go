@@ -91,6 +91,8 @@ type Config struct {
 	Ulimits func() (map[string]plan.UlimitRange, error)
 	// Listeners reads the listening TCP sockets in the network namespace of a process; optional.
 	Listeners func(pid int) ([]netip.AddrPort, error)
+	// Serves reports whether the container of a process listens on a port that other pods can reach; nil for an Engine without processes.
+	Serves func(pid int, hostNetwork bool) bool
 	// Dial reaches pods for probes and HTTP hooks; default a net.Dialer. Tests and simulation inject theirs.
 	Dial   DialFunc
 	Logger *slog.Logger // nil = slog.Default()

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/probing"
 	"shoal/runtime/plan"
 )
 
@@ -50,6 +51,15 @@ const (
 func (w *worker) runProbe(ctx context.Context, t plan.ProbeTarget, c *corev1.Container, probe *corev1.Probe, before plan.ProbeResult) {
 	count := probeCount{result: before}
 	first := firstProbeAt(probe, t.StartedAt)
+	w.mu.Lock()
+	schedule, compose := probing.ScheduleOf(w.pod, c)
+	w.mu.Unlock()
+	if compose && t.Kind == plan.StartupProbe && w.host.cfg.Serves != nil {
+		if !w.probeAsDocker(ctx, t, c, schedule) {
+			return
+		}
+		first = time.Now()
+	}
 	scheduled, at := first, first
 	extraDelay := extraProbeDelay
 	eager := t.Kind != plan.LivenessProbe && before == plan.ProbeUnknown && orDefault(probe.SuccessThreshold, 1) == 1
@@ -61,41 +71,50 @@ func (w *worker) runProbe(ctx context.Context, t plan.ProbeTarget, c *corev1.Con
 			return
 		case <-timer.C:
 		}
-		w.mu.Lock()
-		pod := w.withStatus()
-		w.mu.Unlock()
-		last := probe
-		err := w.host.prober.probe(ctx, pod, t.ContainerID, c, last)
-		if port := annotations.ReadyPortOf(pod.Annotations); err == nil && port != 0 && t.Kind != plan.LivenessProbe {
-			last = portProbe(port, probe)
-			err = w.host.prober.probe(ctx, pod, t.ContainerID, c, last)
-		}
+		passed := w.tryProbe(ctx, t, c, probe, &count, !at.Before(scheduled))
 		if ctx.Err() != nil {
 			return
-		}
-		if err != nil && w.host.excusesProbe(pod.UID, t.Kind == plan.ReadinessProbe) {
-			err = notTried("the pod is frozen")
-		}
-		if redirected := new(redirectedError); errors.As(err, &redirected) {
-			w.warn(pod, plan.FieldPath(pod, c.Name), "ProbeWarning", fmt.Sprintf("%s probe warning: %v", t.Kind, err))
-			err = nil
-		}
-		if err == nil {
-			w.record(pod, t, c, probe, &count, nil)
-		} else if !at.Before(scheduled) {
-			w.record(pod, t, c, probe, &count, w.addSockets(err, pod, t.ContainerID, c, last))
 		}
 		now := time.Now()
 		for !scheduled.After(now) {
 			scheduled = now.Add(probePeriod(probe))
 		}
 		at = scheduled
-		if eager && err != nil && now.Sub(first) < extraProbeWindow {
+		if eager && !passed && now.Sub(first) < extraProbeWindow {
 			at = plan.Earliest(scheduled, now.Add(extraDelay))
 			extraDelay *= 2
 		}
 		timer.Reset(max(0, time.Until(at)))
 	}
+}
+
+// tryProbe probes once, and reports whether that succeeded. A failure counts only if the probe was scheduled.
+func (w *worker) tryProbe(ctx context.Context, t plan.ProbeTarget, c *corev1.Container, probe *corev1.Probe, count *probeCount, scheduled bool) bool {
+	w.mu.Lock()
+	pod := w.withStatus()
+	w.mu.Unlock()
+	last := probe
+	err := w.host.prober.probe(ctx, pod, t.ContainerID, c, last)
+	if port := annotations.ReadyPortOf(pod.Annotations); err == nil && port != 0 && t.Kind != plan.LivenessProbe {
+		last = portProbe(port, probe)
+		err = w.host.prober.probe(ctx, pod, t.ContainerID, c, last)
+	}
+	if ctx.Err() != nil {
+		return false
+	}
+	if err != nil && w.host.excusesProbe(pod.UID, t.Kind == plan.ReadinessProbe) {
+		err = notTried("the pod is frozen")
+	}
+	if redirected := new(redirectedError); errors.As(err, &redirected) {
+		w.warn(pod, plan.FieldPath(pod, c.Name), "ProbeWarning", fmt.Sprintf("%s probe warning: %v", t.Kind, err))
+		err = nil
+	}
+	if err == nil {
+		w.record(pod, t, c, probe, count, nil)
+	} else if scheduled {
+		w.record(pod, t, c, probe, count, w.addSockets(err, pod, t.ContainerID, c, last))
+	}
+	return err == nil
 }
 
 // record counts an outcome, reports a failure, and hands a changed verdict to the plan.

@@ -17,13 +17,7 @@ func (w *worker) addSockets(failure error, pod *corev1.Pod, containerID string, 
 	if w.host.cfg.Listeners == nil {
 		return failure
 	}
-	pid := 0
-	w.mu.Lock()
-	if i := slices.IndexFunc(w.state.Containers, func(s engine.ContainerState) bool { return s.ID == containerID }); i >= 0 {
-		pid = w.state.Containers[i].PID
-	}
-	w.mu.Unlock()
-	listeners, _ := w.host.cfg.Listeners(pid) // a container that has exited has none
+	listeners, _ := w.host.cfg.Listeners(w.pidOf(containerID)) // a container that has exited has none
 	port := plan.ProbedPort(c, probe)
 	probed := slices.DeleteFunc(slices.Clone(listeners), func(l netip.AddrPort) bool { return int(l.Port()) != port })
 	if len(probed) > 0 && !slices.ContainsFunc(probed, func(l netip.AddrPort) bool { return !l.Addr().IsLoopback() }) {
@@ -33,4 +27,14 @@ func (w *worker) addSockets(failure error, pod *corev1.Pod, containerID string, 
 		return failure
 	}
 	return fmt.Errorf("%w; %s", failure, probing.DescribeSockets(listeners))
+}
+
+// pidOf returns 0 if the container has no process.
+func (w *worker) pidOf(containerID string) int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if i := slices.IndexFunc(w.state.Containers, func(s engine.ContainerState) bool { return s.ID == containerID }); i >= 0 {
+		return w.state.Containers[i].PID
+	}
+	return 0
 }

@@ -27,13 +27,19 @@ const PostgresImage = "shoal.local/postgres:lab"
 // ErrNoPostgres means that this machine lacks the files for [PostgresImage].
 var ErrNoPostgres = errors.New("this machine has no PostgreSQL to make an image of: apt-get install postgresql busybox-static")
 
-// postgresEntry handles the variables of examples/postgres.yaml as the entry point of Docker's image does.
+// postgresEntry handles the variables of examples/postgres.yaml as the entry point of Docker's image does. Like that, it runs the scripts of
+// /docker-entrypoint-initdb.d on a temporary server, which listens only on its Unix socket.
 const postgresEntry = `set -e
 if [ ! -e "$PGDATA/PG_VERSION" ]; then
   rm -rf "$PGDATA.new"
   echo "$POSTGRES_PASSWORD" >/tmp/password
   initdb --no-sync --data-checksums --locale=C -U postgres --pwfile /tmp/password -D "$PGDATA.new" >/dev/null
   echo "host all all all password" >>"$PGDATA.new/pg_hba.conf"
+  pg_ctl -s -D "$PGDATA.new" -o "-c listen_addresses= -c unix_socket_directories=/tmp -c fsync=off" -w start
+  for script in /docker-entrypoint-initdb.d/*.sql; do
+    [ ! -e "$script" ] || psql -q -h /tmp -U postgres -v ON_ERROR_STOP=1 -f "$script"
+  done
+  pg_ctl -s -D "$PGDATA.new" -m fast -w stop
   sync -f "$PGDATA.new"
   mv "$PGDATA.new" "$PGDATA"
   sync -f "$PGDATA"

@@ -82,8 +82,7 @@ var ruleGroups = []struct {
 	{"services.*.networks.*.", "use_service_name_alias", rule{verdict: silent}},
 
 	{"services.*.", "healthcheck", rule{}},
-	{"services.*.healthcheck.", "disable interval retries start_interval test timeout", rule{}},
-	{"services.*.healthcheck.", "start_period", rule{verdict: silent}}, // the startup probe waits as long as the release does
+	{"services.*.healthcheck.", "disable interval retries start_interval start_period test timeout", rule{}},
 
 	{"services.*.", "ports", rule{}},
 	{"services.*.ports.[].", "app_protocol host_ip mode protocol published target", rule{}},

@@ -13,6 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/probing"
 	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
 )
@@ -140,7 +142,7 @@ func (s *service) healthCheck() (command []string, check types.HealthCheckConfig
 		}
 		check.Disable, check.Retries = layer.Disable, cmp.Or(layer.Retries, check.Retries)
 		check.Interval, check.Timeout = cmp.Or(layer.Interval, check.Interval), cmp.Or(layer.Timeout, check.Timeout)
-		check.StartInterval = cmp.Or(layer.StartInterval, check.StartInterval)
+		check.StartInterval, check.StartPeriod = cmp.Or(layer.StartInterval, check.StartInterval), cmp.Or(layer.StartPeriod, check.StartPeriod)
 	}
 	switch {
 	case check.Disable || len(check.Test) < 2 || check.Test[0] == "NONE":
@@ -155,9 +157,10 @@ func (s *service) healthCheck() (command []string, check types.HealthCheckConfig
 
 // Docker's defaults for health checks.
 const (
-	defaultInterval = 30
-	defaultTimeout  = 30
-	defaultRetries  = 3
+	defaultInterval      = 30
+	defaultTimeout       = 30
+	defaultRetries       = 3
+	defaultStartInterval = 5
 )
 
 // convertHealthCheck adds no liveness probe, because Docker does not restart unhealthy containers.
@@ -178,6 +181,14 @@ func (c *converter) convertHealthCheck(s *service) {
 	}
 	s.container.StartupProbe = probe(cmp.Or(seconds(check.StartInterval, 0), 1), math.MaxInt32)
 	s.container.ReadinessProbe = probe(cmp.Or(seconds(check.Interval, 0), defaultInterval), cmp.Or(retries, defaultRetries))
+}
+
+// annotateStartPeriod tells the nodes when Docker checks a container that starts. The probes have the rest of its schedule.
+func (s *service) annotateStartPeriod(workload map[string]string) {
+	_, check := s.healthCheck()
+	if period := seconds(check.StartPeriod, 0); period > 0 && s.container.StartupProbe != nil {
+		workload[composepod.StartPeriodAnnotation] = probing.FormatStartPeriod(period, cmp.Or(seconds(check.StartInterval, 0), defaultStartInterval))
+	}
 }
 
 // callsItself returns the name by which the health check seems to connect to its own service, as in "http://NAME", "NAME:80" or "-h NAME".

@@ -26,7 +26,7 @@ NetworkPolicy/*: null`,
 		compose: `
 services:
   own: {image: a, healthcheck: {test: [CMD, check, -q], interval: 1500ms, timeout: 2s, retries: 7}}
-  inherited: {image: a, healthcheck: {interval: 4s}}
+  inherited: {image: a, healthcheck: {interval: 4s, start_period: 1m}}
   disabled: {image: a, healthcheck: {disable: true}}
   none: {image: a, healthcheck: {test: [NONE]}}`,
 		images: func() map[string]compose.Image {
@@ -41,6 +41,8 @@ container/own:
   readinessProbe: {periodSeconds: 2, failureThreshold: 7}
   livenessProbe: null
 container/inherited: {readinessProbe: {exec: {command: [/bin/bash, -c, "true"]}, periodSeconds: 4, timeoutSeconds: 9, failureThreshold: 3}}
+Deployment/inherited: {metadata: {annotations: {compose.shoal.io/start-period: "60s, every 5s"}}}
+Deployment/own: {metadata: {annotations: {compose.shoal.io/start-period: null}}}
 container/disabled: {readinessProbe: null}
 container/none: {readinessProbe: null}`,
 	}, {

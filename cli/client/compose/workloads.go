@@ -112,6 +112,7 @@ func (c *converter) addWorkloads() {
 		meta := c.meta(s, s.workload)
 		meta.Annotations = map[string]string{}
 		c.annotate(meta.Annotations, s.key("deploy.labels"), s.deploy.Labels)
+		s.annotateStartPeriod(meta.Annotations)
 		if dependencies := c.dependencies(s); len(dependencies) > 0 {
 			meta.Annotations[annotations.After] = annotations.FormatDependencies(dependencies)
 			s.pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: annotations.After}}

@@ -307,7 +307,7 @@ func imageOf(reference string, platforms []string, config v1.Config) compose.Ima
 	if check := config.Healthcheck; check != nil { // the conversion takes 0 for the default
 		image.HealthCheck = &types.HealthCheckConfig{
 			Test: check.Test, Interval: new(types.Duration(check.Interval)), Timeout: new(types.Duration(check.Timeout)),
-			Retries: new(uint64(max(check.Retries, 0))),
+			Retries: new(uint64(max(check.Retries, 0))), StartPeriod: new(types.Duration(check.StartPeriod)),
 		}
 	}
 	return image

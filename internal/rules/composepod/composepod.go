@@ -27,6 +27,10 @@ const (
 	OutputLogged     = "logged"
 	OutputUnlogged   = "unlogged"
 
+	// StartPeriodAnnotation has the start period of a service's health check. It is on the workload, whose pods inherit it when they are
+	// created, so a change restarts nothing.
+	StartPeriodAnnotation = "compose.shoal.io/start-period"
+
 	// PublicSuffix ends the name of the Service for a service's published ports.
 	PublicSuffix = "-public"
 

@@ -1,4 +1,5 @@
-// Package probing reads the failure of a probe: on which sockets the pod listened, and whether the probe can ever succeed.
+// Package probing reads the failure of a probe: on which sockets the pod listened, and whether the probe can ever succeed. It also
+// says when a Compose health check is due.
 //
 // The node writes the sockets into the probe's event. The diagnosis and the release controller read them, so the package is pure.
 package probing

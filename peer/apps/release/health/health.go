@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/probing"
 	"shoal/internal/rules/rollout"
 	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
@@ -128,7 +129,7 @@ func (j *Judge) Check(items record.Inventory, s *Snapshot, now time.Time) Verdic
 				v.Restart = append(v.Restart, pod)
 			}
 		}
-		awaitsPort = j.awaitsPort(w.pods, now) || awaitsPort
+		awaitsPort = j.awaitsPort(w.pods, s, now) || awaitsPort
 		failure, stable := j.checkPods(&w, &v, now)
 		failure = cmp.Or(failure, j.hopeless(&w, s, now))
 		v.Ready = v.Ready && stable && w.waiting == "" && w.failed == ""
@@ -159,12 +160,18 @@ func (j *Judge) Check(items record.Inventory, s *Snapshot, now time.Time) Verdic
 	return v
 }
 
-// awaitsPort reports whether a pod waits for its port. It believes that only up to the node's limit, because a frozen pod looks the same.
-func (j *Judge) awaitsPort(pods []*corev1.Pod, now time.Time) (found bool) {
+// awaitsPort reports whether a pod waits for its port, to be ready or to get its first health check. It believes that only up to the node's
+// limit, because a frozen pod looks the same.
+func (j *Judge) awaitsPort(pods []*corev1.Pod, s *Snapshot, now time.Time) (found bool) {
 	for _, pod := range pods {
+		checked := slices.ContainsFunc(s.ProbeFailures, func(e corev1.Event) bool { return e.InvolvedObject.UID == pod.UID })
 		for i := range pod.Status.ContainerStatuses {
-			if pod.DeletionTimestamp == nil && composepod.AwaitsPort(pod, &pod.Status.ContainerStatuses[i]) {
-				found = j.lasted("port "+string(pod.UID), now) < composepod.ListenLimit || found
+			limit, waits := probing.FirstCheck(pod, &pod.Status.ContainerStatuses[i])
+			if waits = waits && !checked; !waits {
+				limit, waits = composepod.ListenLimit, composepod.AwaitsPort(pod, &pod.Status.ContainerStatuses[i])
+			}
+			if pod.DeletionTimestamp == nil && waits {
+				found = j.lasted("port "+string(pod.UID), now) < limit || found
 			}
 		}
 	}

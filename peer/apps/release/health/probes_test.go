@@ -43,3 +43,24 @@ func TestGatedServiceNamesItsDependency(t *testing.T) {
 		t.Errorf("%q", v.Waiting)
 	}
 }
+
+func TestWaitForTheFirstHealthCheckDoesNotCount(t *testing.T) {
+	for failed, want := range map[bool]time.Duration{false: 30 * time.Second, true: 0} {
+		pod := running("p", "new", false, 0)
+		pod.Labels = map[string]string{composepod.ServiceLabel: "web"}
+		probe := &corev1.Probe{ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"check"}}}, PeriodSeconds: 30}
+		pod.Spec.Containers = []corev1.Container{{Name: "main", StartupProbe: probe, ReadinessProbe: probe}}
+		items, s := web(pod)
+		if failed {
+			s.ProbeFailures = []corev1.Event{{InvolvedObject: corev1.ObjectReference{UID: "p"}}}
+		}
+		j := &Judge{Since: since}
+		var v Verdict
+		for age := time.Duration(0); age <= time.Minute; age += 10 * time.Second {
+			v = j.Check(items, s, since.Add(age))
+		}
+		if v.PortWait != want {
+			t.Errorf("a check has failed: %t; %s do not count, want %s", failed, v.PortWait, want)
+		}
+	}
+}
