@@ -66,7 +66,7 @@ func TestPipelineOf05ChangesNothing(t *testing.T) {
 	deploy("No changes")
 
 	file = strings.Replace(file, "seed: {image: good,", "seed: {image: good, command: [again],", 1)
-	deploy("seed: runs again", "web: its new pods wait for the next run of seed")
+	deploy("seed: runs again", "web: its pods keep running during the next run of seed")
 }
 
 // The first revisions stand for a client of version 0.6, which let a database on shared storage roll.

@@ -139,6 +139,7 @@ func olderSet(a, b *replicaSet) int {
 func (r *rollout) decide() {
 	r.syncRevision()
 	r.judge()
+	r.noteStart()
 	switch {
 	case r.fallback != nil:
 		r.rollBack()

@@ -18,18 +18,61 @@ import (
 	"shoal/placement"
 )
 
+// scope says which of its dependencies a pod awaits.
+type scope string
+
+// The last two scopes are for a revision that has run before, and are the reasons of [startCondition].
+const (
+	everything scope = "Everything"
+	nothing    scope = "Nothing"
+	// afterStop leaves out the Jobs that no longer exist. They ran before the revision's first start, and may have expired since.
+	afterStop scope = "ScaledToZero"
+	// afterRevert has only the Jobs that still run. A rollback must get past a failed Job, and past a database that is down.
+	afterRevert scope = "TemplateReverted"
+)
+
+// startCondition is on a Deployment with the gate from when it has no pod to replace, until a new pod has passed the gate. The pods alone
+// cannot tell such a start from the loss of all replicas.
+const startCondition appsv1.DeploymentConditionType = "shoal.io/StartsFromZero"
+
+type wait struct {
+	holder  types.UID
+	awaited scope
+}
+
+// noteStart maintains [startCondition]. It runs before the sets are resized.
+func (r *rollout) noteStart() {
+	passed := func(set *replicaSet) bool {
+		return set != nil && set.size() > 0 && slices.ContainsFunc(set.pods.active, func(p *placement.Pod) bool {
+			return !slices.ContainsFunc(p.Object.Spec.SchedulingGates, placement.IsAfterGate)
+		})
+	}
+	const message = "The next pods wait for their dependencies."
+	switch {
+	case !slices.ContainsFunc(r.seen.Spec.Template.Spec.SchedulingGates, placement.IsAfterGate):
+		r.dropCondition(startCondition)
+	case r.size == 0:
+		r.setCondition(startCondition, corev1.ConditionTrue, string(afterStop), message)
+	case passed(r.current):
+		r.dropCondition(startCondition)
+	case r.again && r.current.size() == 0 && conditionOf(&r.want.Status, startCondition) == nil:
+		r.setCondition(startCondition, corev1.ConditionTrue, string(afterRevert), message)
+	}
+}
+
 // PlanGates removes the scheduling gate shoal.io/after from the pods of a namespace whose dependencies are met. The other pods get the reason in
 // their PodScheduled condition, where kubectl, `peer why` and a rollout's deadline find it.
 func PlanGates(v *placement.View, namespace string, now time.Time) placement.Plan {
 	var plan placement.Plan
-	waits := map[types.UID]string{} // by the object that has the annotation
+	waits := map[wait]string{}
 	for _, p := range v.Gated(namespace) {
 		pod, reason := p.Object, ""
-		if holder, proven := dependent(v, pod); !proven {
-			if _, known := waits[holder.GetUID()]; !known {
-				waits[holder.GetUID()] = waitsFor(v, holder)
+		if holder, awaited := dependent(v, pod); awaited != nothing {
+			key := wait{holder.GetUID(), awaited}
+			if _, known := waits[key]; !known {
+				waits[key] = waitsFor(v, holder, awaited)
 			}
-			reason = waits[holder.GetUID()]
+			reason = waits[key]
 		}
 		switch c := placement.PodCondition(pod, corev1.PodScheduled); {
 		case len(plan.Changes) == maxBurst: // the commit of these changes triggers the next plan
@@ -47,8 +90,8 @@ func PlanGates(v *placement.View, namespace string, now time.Time) placement.Pla
 
 // PassesGate reports whether the replacement of a pod would pass the scheduling gate shoal.io/after at once.
 func PassesGate(v *placement.View, pod *corev1.Pod) bool {
-	holder, proven := dependent(v, pod)
-	return proven || waitsFor(v, holder) == ""
+	holder, awaited := dependent(v, pod)
+	return awaited == nothing || waitsFor(v, holder, awaited) == ""
 }
 
 func gatedFor(pod *corev1.Pod, reason string, now time.Time) *corev1.Pod {
@@ -62,35 +105,46 @@ func gatedFor(pod *corev1.Pod, reason string, now time.Time) *corev1.Pod {
 	return want
 }
 
-// dependent returns the object whose annotation lists a pod's dependencies: its workload, or else the pod itself. proven is true for a Deployment
-// revision that has already run. The replacement of a lost pod, or a rollback, must not wait for a Job of an earlier or later revision.
-func dependent(v *placement.View, pod *corev1.Pod) (holder metav1.Object, proven bool) {
+// dependent returns the object whose annotation lists a pod's dependencies: its workload, or else the pod itself.
+func dependent(v *placement.View, pod *corev1.Pod) (holder metav1.Object, awaited scope) {
 	owner := metav1.GetControllerOfNoCopy(pod)
 	if owner == nil {
-		return pod, false
+		return pod, everything
 	}
 	if owner.Kind != placement.KindReplicaSet {
 		if workload := findWorkload(v, pod.Namespace, strings.ToLower(owner.Kind), owner.Name); workload != nil && workload.GetUID() == owner.UID {
-			return workload, false
+			return workload, everything
 		}
-		return pod, false
+		return pod, everything
 	}
 	rs, exists := v.ReplicaSets.Get(pod.Namespace, owner.Name)
 	if !exists {
-		return pod, false
+		return pod, everything
 	}
 	d, exists := v.Deployments.Get(pod.Namespace, ptr.Deref(metav1.GetControllerOfNoCopy(rs), metav1.OwnerReference{}).Name)
 	if !exists || !metav1.IsControlledBy(rs, d) {
-		return rs, false
+		return rs, everything
 	}
+	if !hasRun(rs, d) {
+		return d, everything
+	}
+	// The replacement of a lost pod, or an automatic rollback, must not wait for a Job of an earlier or later revision.
+	if start := conditionOf(&d.Status, startCondition); start != nil && sameTemplate(&rs.Spec.Template, &d.Spec.Template) {
+		return d, scope(start.Reason)
+	}
+	return d, nothing
+}
+
+// hasRun reports whether a Deployment's revision has rolled out.
+func hasRun(rs *appsv1.ReplicaSet, d *appsv1.Deployment) bool {
 	if (&replicaSet{want: rs}).good() {
-		return d, true
+		return true
 	}
 	if !isCurrent(rs, d) {
-		return d, rs.Status.AvailableReplicas > 0
+		return rs.Status.AvailableReplicas > 0
 	}
 	progress := conditionOf(&d.Status, appsv1.DeploymentProgressing)
-	return d, progress != nil && progress.Reason == "NewReplicaSetAvailable"
+	return progress != nil && progress.Reason == "NewReplicaSetAvailable"
 }
 
 func isCurrent(rs *appsv1.ReplicaSet, d *appsv1.Deployment) bool {
@@ -119,7 +173,7 @@ func findWorkload(v *placement.View, namespace, kind, name string) metav1.Object
 
 // waitsFor describes the first unmet dependency, or returns "". A missing or invalid annotation keeps the pods gated: starting them too
 // early may do damage, and a pod whose workload was just deleted looks the same.
-func waitsFor(v *placement.View, holder metav1.Object) string {
+func waitsFor(v *placement.View, holder metav1.Object, awaited scope) string {
 	if _, set := holder.GetAnnotations()[annotations.After]; !set {
 		return "waits for its workload to get the annotation " + annotations.After
 	}
@@ -133,6 +187,8 @@ func waitsFor(v *placement.View, holder metav1.Object) string {
 		met, failed := progressOf(v, workload, d.Started)
 		switch {
 		case met, d.Optional && (workload == nil || failed):
+		case awaited != everything && d.Kind == annotations.Job && workload == nil:
+		case awaited == afterRevert && (d.Kind != annotations.Job || failed):
 		case workload == nil:
 			return fmt.Sprintf("waits for %s, which does not exist", name)
 		case failed:

@@ -169,6 +169,105 @@ func TestGateIsOpenForAGoodRevision(t *testing.T) {
 	}
 }
 
+// rolledOut returns a project whose web has run with the image v1, after a migration and a database.
+func rolledOut(t *testing.T, policy string) project {
+	p := newProject(t, "job/migrate,deployment/db")
+	p.edit(func(d *appsv1.Deployment) {
+		d.Spec.Strategy = appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
+		if policy != "" {
+			d.Annotations[rules.OnFailure] = policy
+		}
+	})
+	p.putJob(batchv1.JobComplete)
+	p.putDB("db1")
+	p.start("db1", true)
+	p.start("v1", true)
+	p.pass(time.Minute)
+	p.expect("v1 is free")
+	return p
+}
+
+func (p project) pass(span time.Duration) {
+	p.converge()
+	p.Now = p.Now.Add(span)
+	p.plan()
+}
+
+func (p project) scale(replicas int32) {
+	p.edit(func(d *appsv1.Deployment) { d.Spec.Replicas = &replicas })
+	p.converge()
+}
+
+func (p project) setImage(image string) {
+	p.edit(func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Image = image })
+}
+
+func (p project) loseWeb() {
+	for _, pod := range p.Pods("default") {
+		if pod.Labels["app"] == "web" {
+			p.Remove(pod)
+		}
+	}
+}
+
+func TestStoppedServiceWaitsForItsDependencies(t *testing.T) {
+	for _, policy := range []string{"", rules.Rollback} {
+		p := rolledOut(t, policy)
+		p.scale(0)
+		p.expect()
+		p.putJob(batchv1.JobSuspended)
+		p.putDB("db2")
+		p.scale(1)
+		p.expect("v1 waits for job/migrate to complete")
+		p.loseWeb()
+		p.expect("v1 waits for job/migrate to complete")
+		p.putJob(batchv1.JobFailed)
+		p.expect("v1 waits for job/migrate, which has failed")
+		p.putJob(batchv1.JobComplete)
+		p.expect("v1 waits for deployment/db to be ready")
+		p.start("db2", true)
+		p.expect("v1 is free")
+
+		p.start("v1", true)
+		p.pass(time.Minute)
+		p.putJob(batchv1.JobFailed)
+		p.loseWeb()
+		p.expect("v1 is free")
+	}
+}
+
+func TestStoppedServiceStartsAfterItsJobHasExpired(t *testing.T) {
+	p := rolledOut(t, rules.Rollback)
+	p.scale(0)
+	job, _ := p.View.Jobs.Get("default", "migrate")
+	p.Remove(job)
+	p.scale(1)
+	p.expect("v1 is free")
+}
+
+func TestAutomaticRollbackOfAStoppedServiceWaitsForNothing(t *testing.T) {
+	p := rolledOut(t, rules.Rollback)
+	p.scale(0)
+	p.putJob(batchv1.JobFailed)
+	p.setImage("v2")
+	p.scale(1)
+	p.expect("v2 waits for job/migrate, which has failed")
+	p.pass(11 * time.Minute)
+	p.expect("v1 is free")
+}
+
+func TestRevertedServiceWaitsOnlyForARunningJob(t *testing.T) {
+	p := rolledOut(t, "report")
+	p.setImage("v2")
+	p.expect("v2 is free")
+	p.putJob(batchv1.JobSuspended)
+	p.putDB("db2")
+	p.setImage("v1")
+	p.expect("v1 waits for job/migrate to complete")
+	p.putJob(batchv1.JobFailed)
+	p.expect("v1 is free")
+}
+
 func TestGateOfOtherKinds(t *testing.T) {
 	p := project{cluster{world.New(), t}}
 	set := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "queue", UID: "queue"}}

@@ -1,6 +1,9 @@
 package compose
 
 import (
+	"encoding/json"
+	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 
@@ -8,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/cronjobs"
 	"shoal/internal/rules/delivery"
 	"shoal/peer/wire/releaseapi"
@@ -85,4 +89,37 @@ func (p Part) HasSamePods(other Part) bool {
 		delete(pod.Annotations, delivery.StepsAnnotation) // a converted pod gets it later
 	}
 	return equality.Semantic.DeepEqual(a, b)
+}
+
+// HoldBack finds the unchanged workloads of stopped services that depend, also indirectly, on an unchanged Job of a repeated service. It gives
+// them their deployed manifests, and returns them. A release would start them before the Job runs again.
+func HoldBack(parts, deployed []Part, repeated, stopped []string) (held []releaseapi.Ref) {
+	later := map[string]bool{}
+	for _, p := range parts {
+		later[p.id()] = p.Kind == kindJob && slices.Contains(repeated, p.Service) && slices.ContainsFunc(deployed, p.HasSamePods)
+	}
+	for found := true; found; {
+		found = false
+		for i, p := range parts {
+			dependencies, _ := annotations.Dependencies(p.Annotations) // this package wrote them
+			if later[p.id()] || !slices.ContainsFunc(dependencies, func(d annotations.Dependency) bool { return later[idOf(d.Kind, d.Name)] }) {
+				continue
+			}
+			later[p.id()], found = true, true
+			if same := slices.IndexFunc(deployed, p.isUnchanged); same >= 0 && p.Kind != kindJob && slices.Contains(stopped, p.Service) {
+				parts[i] = deployed[same]
+				held = append(held, p.Ref)
+			}
+		}
+	}
+	return held
+}
+
+// isUnchanged reports whether two versions of a workload have the same pods, annotations and ways of updating.
+func (p Part) isUnchanged(other Part) bool {
+	var objects [2]struct {
+		Spec struct{ Strategy, UpdateStrategy any }
+	}
+	return p.HasSamePods(other) && p.Replicas == other.Replicas && maps.Equal(p.Annotations, other.Annotations) &&
+		json.Unmarshal(p.Object, &objects[0]) == nil && json.Unmarshal(other.Object, &objects[1]) == nil && reflect.DeepEqual(objects[0], objects[1])
 }

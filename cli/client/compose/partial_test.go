@@ -105,3 +105,30 @@ func TestOneOffJoinsTheNodeAndTheNetworksOfItsService(t *testing.T) {
 		t.Errorf("the policy selects %q", got)
 	}
 }
+
+func TestStoppedServicesAreHeldBackForARepeatedJob(t *testing.T) {
+	const file = `
+services:
+  db: {image: a}
+  migrate: {image: a, depends_on: [db]}
+  proxy: {image: a, depends_on: [web]}
+  web: {image: a, depends_on: {migrate: {condition: service_completed_successfully}}}`
+	all := []string{"db", "proxy", "web"}
+	for name, test := range map[string]struct {
+		file                    string
+		repeated, stopped, want []string
+	}{
+		"all are stopped":     {file, []string{"migrate"}, all, []string{"proxy", "web"}},
+		"web runs":            {file, []string{"migrate"}, []string{"proxy"}, []string{"proxy"}},
+		"no Job is repeated":  {file, nil, all, nil},
+		"the release runs it": {strings.Replace(file, "db: {image: a}", "db: {image: b}", 1), []string{"migrate"}, all, nil},
+	} {
+		var held []string
+		for _, ref := range compose.HoldBack(partsOf(t, test.file), partsOf(t, file), test.repeated, test.stopped) {
+			held = append(held, ref.Name)
+		}
+		if slices.Sort(held); !slices.Equal(held, test.want) {
+			t.Errorf("%s: %v are held back, want %v", name, held, test.want)
+		}
+	}
+}

@@ -122,6 +122,13 @@ func (c *upCommand) Run(ctx context.Context, flags *Selection, source *connect.S
 		if len(s.exited()) > 0 {
 			command.Docker.Exited = append(command.Docker.Exited, s.label)
 		}
+		switch {
+		case c.NoStart:
+		case s.kind == annotations.Job && s.completed:
+			command.Docker.Repeated = append(command.Docker.Repeated, s.label)
+		case s.stopped:
+			command.Docker.Stopped = append(command.Docker.Stopped, s.label)
+		}
 	}
 	if !c.NoStart {
 		command.Docker.Then = func(ctx context.Context) error { return c.finish(ctx, p, wanted, before) }
@@ -150,7 +157,7 @@ func (c *upCommand) finish(ctx context.Context, p *project, wanted []string, bef
 		switch stays := func(pod *corev1.Pod) bool { return hasPod(s.live(), pod) }; {
 		case !isSame:
 			g.outdated = old.pods
-		case s.kind == annotations.Job && old.isDown() && (!old.stopped || s.stopped), s.stopped && c.NoRecreate:
+		case s.kind == annotations.Job && old.isDown() && (!old.stopped || s.stopped), s.stopped && (c.NoRecreate || old.stopped):
 			woken = append(woken, s)
 		case slices.ContainsFunc(old.exited(), stays):
 			woken = append(woken, s)

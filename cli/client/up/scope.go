@@ -35,6 +35,9 @@ type Docker struct {
 	// Then runs once the release is ready. It starts the services in Exited again, so those need not be ready.
 	Then   func(context.Context) error
 	Exited []string
+	// Repeated are the finished Jobs that Then runs again, unless the release replaces them. Then also starts the services among Stopped that
+	// wait for those, so the release leaves them stopped.
+	Repeated, Stopped []string
 
 	// oneOff deploys only what the one named service lacks for `peer compose run`.
 	oneOff bool
@@ -226,6 +229,7 @@ func (d *deployment) mergeScope(ctx context.Context, claims []corev1.PersistentV
 	if err := s.adjust(parts, current, d.images.flags.Docker); err != nil {
 		return err
 	}
+	s.untouched = append(s.untouched, compose.HoldBack(parts, current, d.images.flags.Docker.Repeated, d.images.flags.Docker.Stopped)...)
 	s.suffices = s.OneOff != "" && len(s.Fresh) == 0 && len(current) > 0
 	d.manifests = nil
 	for _, part := range parts {

@@ -212,7 +212,8 @@ networks: {app: {}}`
 		edit []string
 		want string
 	}{
-		"a Job":         {[]string{"first", "second"}, "update deployment/web\nweb: its new pods wait for the next run of seed\n"},
+		"a Job":         {[]string{"first", "second"}, "update deployment/web\nweb: its pods keep running during the next run of seed\n"},
+		"the service":   {[]string{"image: nginx", "image: nginx, user: '7'"}, "web: its new pods wait for the next run of seed\n"},
 		"a dependency":  {[]string{"successfully}", "successfully, required: false}"}, "web: depends_on changed"},
 		"a network":     {[]string{"{app: {}}", "{app: {name: infra}}"}, "service/network-app\nnetwork infra: the shared names changed\n"},
 		"a new network": {[]string{"app", "back"}, "network shop_back: shares the services' names with the projects that join it\n"},

@@ -68,6 +68,8 @@ var keys = map[string]string{
 	inPodAnnotations + annotations.ReadyPort: "healthcheck", inPodAnnotations + annotations.NetSysctls: "sysctls",
 	inPodAnnotations + composepod.SpreadAnnotation: keyFollowData,
 
+	inAnnotations + composepod.StartPeriodAnnotation: "healthcheck.start_period",
+
 	inAnnotations + annotations.After: keyDependsOn, inAnnotations + releaseapi.StoppedAnnotation: keyStopped,
 	inAnnotations + releaseapi.ReplicasAnnotation: keyStopped, inAnnotations + releaseHash: "the conversion",
 	inAnnotations + ownPrefix + "inherited": "the record of what the stage inherits",
@@ -115,6 +117,9 @@ func (c comparison) workloadLines(change releaseapi.Change, after manifest.Objec
 	}
 	for _, key := range changed {
 		details := c.keyLines(key, before, after)
+		if key == keyDependsOn {
+			details = c.dependencyLines(before, after, startsAnew(before, fields))
+		}
 		if len(details) == 0 { // also if the manifests are equal, and somebody has edited the workload
 			details = []string{key + " changed"}
 		}
@@ -147,8 +152,6 @@ func (c comparison) keyLines(key string, before, after manifest.Object) []string
 	case key == keyFollowData:
 		spreads := after.Text(delivery.TemplatePath(after.GetKind(), "metadata", "annotations", composepod.SpreadAnnotation)...) != ""
 		return []string{choose(spreads, "no longer follows", "now follows") + " the project's data"}
-	case key == keyDependsOn:
-		return c.dependencyLines(before, after)
 	case key == keyStrategy && before.Text("spec", "strategy", "type") != after.Text("spec", "strategy", "type"):
 		recreates := after.Text("spec", "strategy", "type") == string(appsv1.RecreateDeploymentStrategyType)
 		return []string{choose(recreates, "updates now stop the old pods first", "updates now roll")}
@@ -156,8 +159,15 @@ func (c comparison) keyLines(key string, before, after manifest.Object) []string
 	return nil
 }
 
-// dependencyLines name the Jobs that a workload awaits again, if their new names are the only change of its dependencies.
-func (c comparison) dependencyLines(before, after manifest.Object) (lines []string) {
+// startsAnew reports whether a workload gets pods that wait for their dependencies: those of a new template, or the first after a stop.
+func startsAnew(before manifest.Object, fields []string) bool {
+	return manifest.Replicas(before) == 0 || slices.ContainsFunc(fields, func(field string) bool {
+		return strings.HasPrefix(field, "spec.template.") || keyOf(field) == keyStopped
+	})
+}
+
+// dependencyLines name the Jobs that run again before a workload, if their new names are the only change of its dependencies.
+func (c comparison) dependencyLines(before, after manifest.Object, waits bool) (lines []string) {
 	was, _ := annotations.Dependencies(before.GetAnnotations()) // an invalid entry counts as a change
 	is, _ := annotations.Dependencies(after.GetAnnotations())
 	if len(was) != len(is) {
@@ -173,7 +183,7 @@ func (c comparison) dependencyLines(before, after manifest.Object) (lines []stri
 		if !sameService || dependency != was[i] || dependency.Kind != annotations.Job {
 			return nil
 		}
-		lines = append(lines, "its new pods wait for the next run of "+service)
+		lines = append(lines, choose(waits, "its new pods wait for", "its pods keep running during")+" the next run of "+service)
 	}
 	return lines
 }
