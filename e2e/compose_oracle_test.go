@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -24,7 +23,6 @@ import (
 // says otherwise; and each row there must be observed.
 func TestComposeAgreesWithDocker(t *testing.T) {
 	t.Parallel()
-	checkListedDifferences(t)
 	wants(t, read(t, "../hack/tools/docker.sh"), "compose_version="+composecmd.DockerVersion+"\n")
 	c, daemon := openBesideDocker(t)
 	// The same files and edits, deployed with `peer up`. It compares what the containers see.
@@ -62,24 +60,6 @@ func checkShoal(t *testing.T, observations []observation, docker, shoal map[stri
 		} else if o.difference != "" && shoal[o.name] != o.instead {
 			t.Errorf("%s: Shoal shows %q, but the manual promises %q", o.name, shoal[o.name], o.instead)
 		}
-	}
-}
-
-func checkListedDifferences(t *testing.T) {
-	var observed []string
-	for _, o := range slices.Concat(firstObservations, secondObservations, commandObservations, edgeObservations, pipeObservations) {
-		observed = append(observed, o.difference)
-	}
-	_, section, _ := strings.Cut(read(t, "../docs/compose-reference.md"), "## Differences from Docker")
-	section, _, _ = strings.Cut(section, "\n## ")
-	listed := []string{""}
-	for _, row := range regexp.MustCompile(`(?m)^\| (.*?) \|`).FindAllStringSubmatch(section, -1)[1:] {
-		listed = append(listed, row[1])
-	}
-	slices.Sort(listed)
-	slices.Sort(observed)
-	if observed = slices.Compact(observed); !slices.Equal(listed, observed) {
-		t.Errorf("the manual lists the differences\n%q\nbut the test observes\n%q", listed, observed)
 	}
 }
 

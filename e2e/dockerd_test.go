@@ -23,6 +23,8 @@ type dockerd struct {
 	host       *lab.Host
 	tools, dir string
 	env        []string
+	// reboot kills the daemon with its containers, and starts it again on its data.
+	reboot func() error
 }
 
 func startDockerd(t *testing.T, host *lab.Host) *dockerd {
@@ -35,6 +37,16 @@ func startDockerd(t *testing.T, host *lab.Host) *dockerd {
 	engine, err := docker.Start(host, root, dir, cgroup)
 	must(t, err)
 	d := &dockerd{host: host, tools: root, dir: dir, env: engine.Env}
+	d.reboot = func() error {
+		if err := engine.Stop(); err != nil {
+			return err
+		}
+		next, err := docker.Start(host, root, dir, cgroup)
+		if err == nil {
+			engine = next
+		}
+		return err
+	}
 	t.Cleanup(func() {
 		must(t, engine.Stop())
 		if t.Failed() {

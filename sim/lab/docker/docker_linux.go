@@ -28,7 +28,7 @@ mount -t proc proc /proc
 mount -t tmpfs tmpfs /run
 mount -t tmpfs tmpfs /opt
 echo "{\"deprecated-key-path\": \"$1/key.json\"}" >"$1/daemon.json"
-PATH=$2 exec dockerd --config-file "$1/daemon.json" --data-root "$1/data" --exec-root /run/d --pidfile "$1/pid" -H "unix://$1/socket" \
+PATH=$2 exec dockerd --config-file "$1/daemon.json" --data-root "$1/data" --exec-root /run/d --pidfile /run/d.pid -H "unix://$1/socket" \
     --cgroup-parent "/$3" --exec-opt native.cgroupdriver=cgroupfs --dns 127.0.0.1`
 
 // Start does not wait until the engine responds. tools is the directory that hack/tools/docker.sh prints. The path of dir must be short enough for a
