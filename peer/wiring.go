@@ -145,6 +145,7 @@ func (s *server) dutyOf(keys *keyring.Keyring) func(shard uint64) leadership.Dut
 	}
 	data := &leadership.Data{
 		Host: s.host, API: s.api, Nodes: s.nodes, Edge: &s.edge, Events: s.events, Leading: s.adminServices.placements.Leading, Log: s.log,
+		Records: s.records,
 	}
 	return func(shard uint64) leadership.Duty {
 		if shard == consensus.MetaShard {

@@ -41,8 +41,6 @@ type Shards interface {
 	All(ctx context.Context) ([]uint64, error)
 	// Choose picks the shard of a namespace that is about to be created, and returns the condition and op that record the choice.
 	Choose(ctx context.Context, namespace string) (store.Condition, store.Op, error)
-	// Forget returns the op that removes Choose's record after the namespace is deleted. nothing is true if there is no record.
-	Forget(ctx context.Context, namespace string) (op store.Op, nothing bool, err error)
 }
 
 // Config describes the storage of one resource.

@@ -17,10 +17,8 @@ import (
 )
 
 const (
-	// forgetAfter is how long the shard record of a deleted namespace is kept. A namespace that is re-created within that time gets the
-	// same shard, so a peer that has cached the old record is still right.
-	forgetAfter = time.Hour
-	// rememberFor is how long a peer without a replica of the meta shard caches a record. It must be well below forgetAfter.
+	// rememberFor is how long a peer without a replica of the meta shard caches a record. It must be well below the hour for which
+	// records.SettleNamespaces keeps the record of a deleted namespace.
 	rememberFor = time.Minute
 	// settleFor is how long a new data shard gets no namespaces. By then every peer knows the shard, so every watch across namespaces
 	// includes it before its first event.
@@ -132,16 +130,6 @@ func (d *Directory) Choose(ctx context.Context, namespace string) (store.Conditi
 	}
 	shard := shardmap.Map{DataShards: leastLoaded(shards, load)}.ShardFor(namespace)
 	return store.Condition{Key: key}, store.Op{Key: key, Value: shardmap.EncodeNamespace(shard)}, nil
-}
-
-// Forget lets the record of a deleted namespace expire.
-func (d *Directory) Forget(ctx context.Context, namespace string) (op store.Op, nothing bool, err error) {
-	key := shardmap.NamespaceKey(namespace)
-	kv, found, _, err := d.host.Get(ctx, consensus.MetaShard, key, consensus.Linearizable)
-	if err != nil || !found {
-		return store.Op{}, true, err
-	}
-	return store.Op{Key: key, Value: kv.Value, Expires: time.Now().Add(forgetAfter).UnixMilli()}, false, nil
 }
 
 // withQuorum returns the shards that confirm a read, or all shards if none does.

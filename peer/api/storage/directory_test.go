@@ -92,12 +92,12 @@ func TestNamespacesGetShards(t *testing.T) {
 		}
 	}
 
-	// A deleted namespace's record expires. Until then, it returns a re-created namespace to the same shard.
+	// A deleted namespace's record stays until its shard confirms that it is empty. It returns a re-created namespace to the same shard.
 	if err := namespaces.Delete(t.Context(), "/namespaces/ns-0", &example.Pod{}, nil, kstorage.ValidateAllObjectFunc, nil, kstorage.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if left := time.Until(time.UnixMilli(record(t, with, "ns-0").Expires)); left < forgetAfter-time.Minute || left > forgetAfter {
-		t.Errorf("the record goes in %v", left)
+	if kv := record(t, with, "ns-0"); kv.Mod == 0 || kv.Expires != 0 {
+		t.Errorf("the record is %+v", kv)
 	}
 	if again := create("ns-0"); again != shards["ns-0"] {
 		t.Errorf("ns-0 came back in shard %d, was in %d", again, shards["ns-0"])
@@ -165,7 +165,7 @@ func TestNamespacesAreLocatedWithoutTheMetaQuorum(t *testing.T) {
 	without := network.Open(t, "peer-c", t.TempDir(), nil)
 	propose(t.Context(), t, a, consensus.MetaShard, store.Op{Key: shardmap.NamespaceKey("live"), Value: shardmap.EncodeNamespace(2)})
 	propose(t.Context(), t, a, consensus.MetaShard,
-		store.Op{Key: shardmap.NamespaceKey("deleted"), Value: shardmap.EncodeNamespace(2), Expires: time.Now().Add(forgetAfter).UnixMilli()})
+		store.Op{Key: shardmap.NamespaceKey("deleted"), Value: shardmap.EncodeNamespace(2), Expires: time.Now().Add(time.Hour).UnixMilli()})
 	network.Cut("peer-a", "peer-b")
 	if err := b.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)

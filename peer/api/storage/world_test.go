@@ -81,8 +81,6 @@ func (l layout) Choose(context.Context, string) (store.Condition, store.Op, erro
 	return store.Condition{}, store.Op{}, errors.New("no namespaces are made here")
 }
 
-func (l layout) Forget(context.Context, string) (store.Op, bool, error) { return store.Op{}, true, nil }
-
 // together is the topology with the namespaces in one shard.
 func (top topology) together(namespaces []string) topology {
 	if len(namespaces) == 0 || len(top.all) == 1 {

@@ -261,17 +261,8 @@ func (s *Storage) transaction(ctx context.Context, w write) (store.Transaction, 
 		tx.Ops = append(tx.Ops, keep...)
 		return tx, err
 	}
-	_, namespace := s.keys.split(w.key)
-	switch {
-	case w.remove:
-		op, nothing, err := s.shards.Forget(ctx, namespace)
-		if err != nil {
-			return tx, err
-		}
-		if !nothing {
-			tx.Ops = append(tx.Ops, op)
-		}
-	case w.expect == 0:
+	if !w.remove && w.expect == 0 {
+		_, namespace := s.keys.split(w.key)
 		condition, op, err := s.shards.Choose(ctx, namespace)
 		if err != nil {
 			return tx, err

@@ -3,6 +3,7 @@ package leadership
 import (
 	"context"
 	"log/slog"
+	"sync"
 
 	"shoal/consensus"
 	"shoal/peer/admin/adminserver"
@@ -12,16 +13,18 @@ import (
 	"shoal/peer/leader/datashard"
 	"shoal/peer/node"
 	"shoal/peer/node/events"
+	"shoal/peer/state/records"
 	"shoal/placement/turn"
 )
 
 // Data is what this peer needs to lead data shards.
 type Data struct {
-	Host   *consensus.Host
-	API    *api.Server
-	Nodes  *nodeclient.Nodes
-	Edge   *external.Edge
-	Events events.Source
+	Host    *consensus.Host
+	Records *records.Records
+	API     *api.Server
+	Nodes   *nodeclient.Nodes
+	Edge    *external.Edge
+	Events  events.Source
 	// Leading exposes the running loops, for questions about why a pod is where it is.
 	Leading *adminserver.Leading
 	Log     *slog.Logger
@@ -50,5 +53,10 @@ func (d *Data) Lead(ctx context.Context, shard uint64) error {
 		Log: d.Log,
 	})
 	defer d.Leading.Set(shard, loop)()
+	ctx, cancel := context.WithCancel(ctx)
+	var settling sync.WaitGroup
+	defer settling.Wait()
+	defer cancel()
+	settling.Go(func() { d.Records.SettleNamespaces(ctx, shard, d.Log) })
 	return loop.Run(ctx)
 }
