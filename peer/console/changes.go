@@ -60,7 +60,7 @@ func (q *question) changes() (any, error) {
 			return nil, apierrors.NewBadRequest(fmt.Sprintf("limit must be a number from 1 to %d", most))
 		}
 	}
-	noted, whole := q.History.Changes(q.ctx, allObjects, history.End(since), history.End(until), true)
+	noted, whole := q.History.Changes(q.ctx, history.Scope{Prefixes: allObjects.Prefixes, Namespace: q.about.Namespace}, history.End(since), history.End(until), true)
 	access, err := q.pastAccess()
 	if err != nil {
 		return nil, err
@@ -103,16 +103,20 @@ func (q *question) differences() (any, error) {
 		return nil, err
 	}
 	asked := since
-	before, err := q.History.State(q.ctx, allObjects, history.End(since))
+	state := func(at time.Time) ([]store.KV, error) {
+		list, _, err := q.History.StateFor(q.ctx, q.about.Namespace, allObjects.Prefixes, history.End(at)) // within selects the namespace anyway
+		return list, err
+	}
+	before, err := state(since)
 	// Each shard's history starts at its own time, and an error names the start of only one.
 	for gap := new(history.Unknown); errors.As(err, gap) && gap.Next.After(since) && !gap.Next.After(until); {
 		since = gap.Next
-		before, err = q.History.State(q.ctx, allObjects, history.End(since))
+		before, err = state(since)
 	}
 	if err != nil {
 		return nil, err
 	}
-	after, err := q.History.State(q.ctx, allObjects, history.End(until))
+	after, err := state(until)
 	if err != nil {
 		return nil, err
 	}

@@ -93,7 +93,7 @@ func (q *question) snapshots() (seen, whole *diagnose.Snapshot, err error) {
 			break
 		}
 		may = access.kindsAt(history.End(at))
-		whole, err = q.past.snapshot(q.ctx, q.History, history.End(at))
+		whole, err = q.past.snapshot(q.ctx, q.History, q.about.Namespace, history.End(at))
 	default:
 		whole, err = q.liveSnapshot(q.ctx, at)
 	}

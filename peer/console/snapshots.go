@@ -136,25 +136,31 @@ func (s *session) current(listed []chan struct{}, now time.Time) *diagnose.Snaps
 // pastSnapshots builds one historical snapshot at a time, and caches the last one, because a view sends several
 // requests for the same time.
 type pastSnapshots struct {
-	mu     sync.Mutex
-	at     store.Revision
+	mu sync.Mutex
+	at store.Revision
+	// only is the one namespace of a snapshot that lacks the others.
+	only   string
 	last   *diagnose.Snapshot
 	forget *time.Timer
 }
 
-func (p *pastSnapshots) snapshot(ctx context.Context, past *history.Reader, at store.Revision) (*diagnose.Snapshot, error) {
+// snapshot returns the whole cluster, or if the history has lost a part of that, what a request about a namespace needs.
+func (p *pastSnapshots) snapshot(ctx context.Context, past *history.Reader, namespace string, at store.Revision) (*diagnose.Snapshot, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.last != nil && p.at == at {
+	if p.last != nil && p.at == at && (p.only == "" || p.only == namespace) {
 		return p.last, nil
 	}
-	var scope history.Scope
+	var prefixes []string
 	for _, kind := range diagnose.Kinds {
-		scope.Prefixes = append(scope.Prefixes, kind.Prefix)
+		prefixes = append(prefixes, kind.Prefix)
 	}
-	list, err := past.State(ctx, scope, at)
+	list, whole, err := past.StateFor(ctx, namespace, prefixes, at)
 	if err != nil {
 		return nil, err
+	}
+	if p.only = namespace; whole {
+		p.only = ""
 	}
 	objects := map[string]feed.Object{}
 	for _, c := range (&feed.Mirror{Filter: diagnose.Filter, Log: slog.New(slog.DiscardHandler)}).Replace(list) {

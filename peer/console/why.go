@@ -95,7 +95,7 @@ func (q *question) replay(seen *diagnose.Snapshot, e *diagnose.Explanation, pod 
 		if !unbound && !c.Created {
 			break
 		}
-		then, err := q.past.snapshot(q.ctx, q.History, c.Revision-1)
+		then, err := q.past.snapshot(q.ctx, q.History, "", c.Revision-1)
 		if err == nil {
 			seen.Replay(e, version, then)
 		}

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -18,7 +19,7 @@ import (
 	"shoal/internal/sysmon"
 )
 
-// Limits bound an archive. The oldest segments are deleted first.
+// Limits bound an archive. Above Bytes, the largest writer loses its oldest history first.
 type Limits struct {
 	// Age is the least retention, as far as Bytes allows. 0 keeps nothing.
 	Age   time.Duration
@@ -27,6 +28,9 @@ type Limits struct {
 
 // copyEvery is how often the replicas' changes are copied. A read does not wait for it, but copies at once.
 const copyEvery = 2 * time.Second
+
+// slackDivisor is the fraction of the size limit that is freed in addition, because each trim rewrites segments.
+const slackDivisor = 32
 
 // Replicas gives access to this peer's shard replicas.
 type Replicas interface {
@@ -87,7 +91,7 @@ func (a *Archive) Keep() {
 			failed = errors.Join(failed, a.follow(shard))
 		}
 	}
-	early, err := a.trim(limits)
+	early, err := a.trim(limits, limits.Bytes/slackDivisor)
 	if early > 0 && limits.Age > 0 && a.OverBudget != nil {
 		a.OverBudget(early)
 	}
@@ -98,12 +102,12 @@ func (a *Archive) Keep() {
 	a.paused = failed
 }
 
-// Shrink deletes the oldest segments to free at least so many bytes, and returns how many it has freed. Active segments stay.
+// Shrink frees at least so many bytes, in the order of the size limit, and returns how many it has freed. Active segments stay.
 func (a *Archive) Shrink(bytes int64) int64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.open()
-	early, err := a.trim(Limits{Age: math.MaxInt64, Bytes: a.size() - bytes})
+	early, err := a.trim(Limits{Age: math.MaxInt64, Bytes: a.size() - bytes}, 0)
 	if err != nil {
 		a.Log.Warn("cannot delete a segment of the history", "error", err)
 	}
@@ -145,9 +149,38 @@ func (a *Archive) follow(shard uint64) error {
 	return a.shards[shard].follow(view) // fills a segment that the first call has started
 }
 
-// trim deletes segments in the order of their ends. The active segment of a local replica stays, unless the history is off. It returns how many bytes
-// it has deleted before their age.
-func (a *Archive) trim(limits Limits) (early int64, err error) {
+// trim deletes the segments that are too old. Above the size limit it thins segments, and deletes whole ones only if that is not enough. It
+// returns how many bytes it has deleted before their age.
+func (a *Archive) trim(limits Limits, slack int64) (early int64, err error) {
+	err = a.deleteSegments(Limits{Age: limits.Age, Bytes: math.MaxInt64})
+	before := a.size()
+	for more := limits.Age > 0; more && err == nil && a.size() > limits.Bytes; {
+		more, err = a.thin(limits.Bytes - slack)
+	}
+	err = errors.Join(err, a.deleteSegments(limits))
+	return max(before-a.size(), 0), err
+}
+
+// thin takes the archive to about a size, at the cost of its largest writers. It reports whether there was anything to take.
+func (a *Archive) thin(size int64) (thinned bool, err error) {
+	var shares []share
+	for shard, s := range a.shards {
+		view, here := a.Replicas.Local(shard)
+		if here {
+			s.endBusySegment(view)
+		}
+		shares = append(shares, s.shares(shard, here)...)
+	}
+	slices.SortStableFunc(shares, func(a, b share) int { return cmp.Compare(a.segment.From, b.segment.From) })
+	losses := chooseLosses(shares, a.size()-size)
+	for _, s := range a.shards {
+		err = errors.Join(err, s.thin(losses))
+	}
+	return len(losses) > 0, err
+}
+
+// deleteSegments deletes in the order of their ends. The active segment of a local replica stays, unless the history is off.
+func (a *Archive) deleteSegments(limits Limits) error {
 	for {
 		var first *shardArchive
 		var ends time.Time
@@ -164,13 +197,10 @@ func (a *Archive) trim(limits Limits) (early int64, err error) {
 		}
 		aged := a.Replicas.Now().Time().Sub(ends) > limits.Age
 		if first == nil || total <= limits.Bytes && !aged {
-			return early, nil
+			return nil
 		}
 		if err := first.deleteOldest(); err != nil {
-			return early, err
-		}
-		if !aged {
-			early += total - a.size()
+			return err
 		}
 	}
 }

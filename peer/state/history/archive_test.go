@@ -82,7 +82,7 @@ func TestEveryRevisionReadsBack(t *testing.T) {
 				r.Fatalf("at %d: %.20q, %v; want %.20q", at, got, err, want)
 			}
 		}
-		if spans := a.current(1).spans(); len(spans) != 1 || len(a.Problems()) > 0 {
+		if spans := a.current(1).spans(Query{}); len(spans) != 1 || len(a.Problems()) > 0 {
 			r.Fatalf("spans %v, problems %v", spans, a.Problems())
 		}
 	})
@@ -142,14 +142,21 @@ func TestShrinkDeletesOnlyWhatIsMissing(t *testing.T) {
 	a := shard.archive(dir, ample)
 	var overBudget int64
 	a.OverBudget = func(bytes int64) { overBudget += bytes }
-	moments := days(shard, a, 12)
+	var moments []store.Revision
+	for i := range 12 {
+		moments = append(moments, shard.write(13*time.Hour, put("a", noise(i, 1000))))
+		a.Keep()
+	}
 	segments := func() int {
 		files, _ := filepath.Glob(dir + "/*/*")
 		return len(files)
 	}
-	before, size := segments(), a.size()
-	if freed := a.Shrink(1); segments() != before-1 || freed != size-a.size() || freed == 0 {
-		t.Errorf("for one byte, %d of %d segments are left and %d bytes are reported", segments(), before, freed)
+	whole := func() int {
+		return len(slices.DeleteFunc(slices.Clone(a.shards[1].segments), func(s *segment) bool { return len(s.lost) > 0 }))
+	}
+	before, size := whole(), a.size()
+	if freed := a.Shrink(1); whole() != before-1 || freed != size-a.size() || freed == 0 {
+		t.Errorf("for one byte, %d of %d segments are left whole and %d bytes are reported", whole(), before, freed)
 	}
 	size = a.size()
 	a.SetLimits(Limits{Age: ample.Age, Bytes: size - 1})

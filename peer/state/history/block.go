@@ -26,6 +26,7 @@ const (
 const (
 	ofState  = 1 << iota // the block holds part of its segment's initial state
 	hasNoted             // the block has a change for which Noted is true
+	ofLosses             // with ofState: the block names groups that its segment has lost
 )
 
 // head is the header of a block, which has all changes in the revision range (after, upTo].
@@ -131,7 +132,7 @@ func (p *packer) add(c *Change) {
 func (p *packer) close(upTo store.Revision) {
 	p.head.upTo = upTo
 	p.blocks = appendBlock(p.blocks, p.head, p.raw)
-	p.head, p.raw = head{flags: p.head.flags & ofState, after: upTo, upTo: upTo}, p.raw[:0]
+	p.head, p.raw = head{flags: p.head.flags &^ hasNoted, after: upTo, upTo: upTo}, p.raw[:0]
 }
 
 // unpack decodes the output of a packer.

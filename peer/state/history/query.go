@@ -18,6 +18,10 @@ type Query struct {
 	About    Subject  `json:"about"`
 	Shard    uint64   `json:"shard"`
 	Prefixes []string `json:"prefixes,omitempty"`
+	// Namespace, if set, is the only one for which the response must be complete.
+	Namespace string `json:"namespace,omitempty"`
+	// Partial accepts the changes of a segment that has lost some of them.
+	Partial bool `json:"partial,omitempty"`
 	// At is the revision of the state. For changes, the range is (After, At].
 	At    store.Revision `json:"at,omitempty"`
 	After store.Revision `json:"after,omitempty"`
@@ -42,6 +46,8 @@ type response struct {
 	// UpTo is the revision up to which the changes are complete. More means that the state is truncated.
 	UpTo store.Revision `json:"upTo,omitempty"`
 	More bool           `json:"more,omitempty"`
+	// Partial means that some changes up to UpTo are lost.
+	Partial bool `json:"partial,omitempty"`
 	// Blocks is the encoding of changes between peers.
 	Blocks  []byte `json:"blocks,omitempty"`
 	changes []Change
@@ -54,12 +60,12 @@ func (a *Archive) respond(q Query) (out response, err error) {
 	}
 	switch q.About {
 	case aboutSpans:
-		out.Spans = s.spans()
+		out.Spans = s.spans(q)
 	case aboutState:
 		out.changes, err = s.state(q)
 		out.changes = slices.DeleteFunc(out.changes, func(c Change) bool { return c.Key <= q.AfterKey })
 	case aboutChanges:
-		out.changes, out.UpTo, err = s.changes(q)
+		out, err = s.changes(q)
 	default:
 		err = fmt.Errorf("no archive of this version knows of %q", q.About)
 	}

@@ -60,7 +60,8 @@ func End(at time.Time) store.Revision { return store.At(at.Add(time.Millisecond)
 // Scope selects API objects.
 type Scope struct {
 	Prefixes []string
-	// Namespace, if set, contains all the objects, so other shards are not read. Meta means that the objects are cluster-scoped.
+	// Namespace, if set, contains all the objects, so other shards are not read. A result may also have some objects of other namespaces.
+	// Meta means that the objects are cluster-scoped.
 	Namespace string
 	Meta      bool
 }
@@ -99,7 +100,7 @@ func (r *Reader) State(ctx context.Context, scope Scope, at store.Revision) ([]s
 	group, ctx := errgroup.WithContext(ctx)
 	for i, shard := range shards {
 		group.Go(func() (err error) {
-			lists[i], err = r.state(ctx, Query{About: aboutState, Shard: shard, Prefixes: scope.Prefixes, At: at})
+			lists[i], err = r.state(ctx, Query{About: aboutState, Shard: shard, Prefixes: scope.Prefixes, Namespace: scope.Namespace, At: at})
 			return err
 		})
 	}
@@ -107,6 +108,21 @@ func (r *Reader) State(ctx context.Context, scope Scope, at store.Revision) ([]s
 	all := slices.Concat(lists...)
 	order.Distinct(all, func(a, b *store.KV) int { return strings.Compare(a.Key, b.Key) })
 	return all, err
+}
+
+// StateFor is State for a caller that can do without the objects of other namespaces than one. It leaves them out, and says so, if the history
+// has lost some of them.
+func (r *Reader) StateFor(ctx context.Context, namespace string, prefixes []string, at store.Revision) (list []store.KV, whole bool, err error) {
+	if list, err = r.State(ctx, Scope{Prefixes: prefixes}, at); namespace == "" || !errors.As(err, new(Unknown)) {
+		return list, true, err
+	}
+	if list, err = r.State(ctx, Scope{Prefixes: prefixes, Namespace: namespace}, at); err != nil {
+		return nil, false, err
+	}
+	shared, err := r.State(ctx, Scope{Prefixes: prefixes, Meta: true}, at)
+	list = append(slices.DeleteFunc(list, func(kv store.KV) bool { return namespaceOf(groupOf(kv.Key)) != namespace }), shared...)
+	order.By(list, func(a, b *store.KV) int { return strings.Compare(a.Key, b.Key) })
+	return slices.CompactFunc(list, func(a, b store.KV) bool { return a.Key == b.Key }), false, err
 }
 
 // reached returns a shard's current revision, and the read level at which that revision is visible.
@@ -136,7 +152,7 @@ func (r *Reader) state(ctx context.Context, q Query) ([]store.KV, error) {
 		}
 	}
 	next := r.Host.Now()
-	for held := range r.holders(ctx, q.Shard) {
+	for held := range r.holders(ctx, q) {
 		if held.From > q.At {
 			next = min(next, held.From)
 		}
@@ -196,15 +212,16 @@ type holding struct {
 	peerID string // "" is this peer
 }
 
-// holders yields the spans of a shard's history: this peer's, then the voters', then those of other peers. Each group is queried only when the caller
-// continues.
-func (r *Reader) holders(ctx context.Context, shard uint64) func(yield func(holding) bool) {
+// holders yields the spans that can answer a query: this peer's, then the voters', then those of other peers. Each group is queried only when the
+// caller continues.
+func (r *Reader) holders(ctx context.Context, q Query) func(yield func(holding) bool) {
+	q.About = aboutSpans
 	return func(yield func(holding) bool) {
 		round := func(peers []string) bool {
 			responses := make([]response, len(peers))
 			var all sync.WaitGroup
 			for i, peerID := range peers {
-				all.Go(func() { responses[i], _ = r.query(ctx, peerID, Query{About: aboutSpans, Shard: shard}) }) // an unreachable peer has none
+				all.Go(func() { responses[i], _ = r.query(ctx, peerID, q) }) // an unreachable peer has none
 			}
 			all.Wait()
 			for i, out := range responses {
@@ -217,7 +234,7 @@ func (r *Reader) holders(ctx context.Context, shard uint64) func(yield func(hold
 			return true
 		}
 		if round([]string{""}) {
-			voters, others := r.peers(shard)
+			voters, others := r.peers(q.Shard)
 			_ = round(voters) && round(others)
 		}
 	}
@@ -249,7 +266,7 @@ func (r *Reader) Begins(ctx context.Context) time.Time {
 	if view, here := r.Host.Local(consensus.MetaShard); here {
 		first = view.Floor()
 	}
-	for held := range r.holders(ctx, consensus.MetaShard) {
+	for held := range r.holders(ctx, Query{Shard: consensus.MetaShard, Partial: true}) {
 		if first = min(first, held.From); first == 0 {
 			break
 		}
@@ -268,7 +285,9 @@ func (r *Reader) Changes(ctx context.Context, scope Scope, after, upTo store.Rev
 	whole = after
 	for _, shard := range r.shards(ctx, scope, after) {
 		all.Go(func() {
-			found, from := r.changes(ctx, Query{About: aboutChanges, Shard: shard, Prefixes: scope.Prefixes, After: after, At: upTo, Noted: noted})
+			found, from := r.changes(ctx, Query{
+				About: aboutChanges, Shard: shard, Prefixes: scope.Prefixes, Namespace: scope.Namespace, Partial: true, After: after, At: upTo, Noted: noted,
+			})
 			mu.Lock()
 			defer mu.Unlock()
 			changes, whole = append(changes, found...), max(whole, from)
@@ -297,12 +316,15 @@ func (r *Reader) changes(ctx context.Context, q Query) (found []Change, whole st
 				continue
 			}
 			found, q.After = append(found, out.changes...), out.UpTo
+			if out.Partial {
+				whole = out.UpTo
+			}
 			if over := len(found) - maxChanges; over > 0 {
-				found, whole = found[over:], found[over-1].Revision
+				found, whole = found[over:], max(whole, found[over-1].Revision)
 			}
 		}
 	}
-	for held := range r.holders(ctx, q.Shard) {
+	for held := range r.holders(ctx, q) {
 		known = append(known, held)
 		read()
 		if q.After >= q.At {

@@ -29,6 +29,9 @@ type segment struct {
 	blocks []block
 	// fault is why the segment ends early. Such a segment is not appended to.
 	fault error
+	// lost has the groups that a thinned segment lacks, sorted. groups caches the result of measure.
+	lost   []string
+	groups map[string]int64
 }
 
 // Span is an inclusive range of revisions for which a shard's history is complete.
@@ -112,7 +115,7 @@ func openSegment(path string, from store.Revision) *segment {
 	defer file.Close()
 	size, _ := file.Seek(0, io.SeekEnd)
 	b := make([]byte, headSize)
-	if _, err := file.ReadAt(b[:len(magic)], 0); err != nil || string(b[:len(magic)]) != magic {
+	if _, err := file.ReadAt(b[:len(magic)], 0); err != nil || !slices.Contains([]string{magic, thinnedMagic}, string(b[:len(magic)])) {
 		s.fault = errors.New("it is damaged, or of a newer version")
 		if zerosFrom(file, 0) {
 			s.fault = errNeverWritten
@@ -144,6 +147,7 @@ func openSegment(path string, from store.Revision) *segment {
 	if s.fault == nil && s.To < s.From {
 		s.fault = errNeverWritten
 	}
+	s.readLosses()
 	return s
 }
 

@@ -58,7 +58,7 @@ func (s *shardArchive) follow(view store.View) error {
 	if n := len(s.segments); n > 0 {
 		last = s.segments[n-1]
 	}
-	if last == nil || last.fault != nil || last.To < view.Floor() {
+	if last == nil || last.fault != nil || len(last.lost) > 0 || last.To < view.Floor() {
 		from := view.Floor() // the oldest revision that the store has
 		if last != nil {
 			from = max(from, last.To, last.From+1)
@@ -109,15 +109,15 @@ func (s *shardArchive) begin(view store.View, at store.Revision) (err error) {
 	return err
 }
 
-// spans returns the available ranges, with adjacent segments merged.
-func (s *shardArchive) spans() (spans []Span) {
+// spans returns the ranges that are available for a query, with adjacent segments merged.
+func (s *shardArchive) spans(q Query) (spans []Span) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, one := range s.segments {
 		switch n := len(spans); {
-		case one.To < one.From:
+		case one.To < one.From || one.lacks(q) && !q.Partial:
 		case n > 0 && spans[n-1].To >= one.From:
-			spans[n-1].To = one.To
+			spans[n-1].To = max(spans[n-1].To, one.To)
 		default:
 			spans = append(spans, one.Span)
 		}
@@ -132,24 +132,25 @@ func (s *shardArchive) state(q Query) ([]Change, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, one := range slices.Backward(s.segments) {
-		if one.has(q.At) {
+		if one.has(q.At) && !one.lacks(q) {
 			return one.state(below(q.Prefixes), q.At)
 		}
 	}
 	return nil, errNotHere
 }
 
-// changes returns the changes that match a query, up to the end of one segment. upTo is the last revision that they cover.
-func (s *shardArchive) changes(q Query) (found []Change, upTo store.Revision, err error) {
+// changes returns the changes that match a query, up to the end of one segment.
+func (s *shardArchive) changes(q Query) (out response, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, one := range slices.Backward(s.segments) {
-		if one.From <= q.After && q.After < one.To {
-			found, err = one.changes(q)
-			return found, min(one.To, q.At), err
+		if one.From <= q.After && q.After < one.To && (q.Partial || !one.lacks(q)) {
+			out.changes, err = one.changes(q)
+			out.UpTo, out.Partial = min(one.To, q.At), one.lacks(q)
+			return out, err
 		}
 	}
-	return nil, 0, errNotHere
+	return out, errNotHere
 }
 
 // usage returns the archive's size, the end of its oldest segment, and the number of segments.

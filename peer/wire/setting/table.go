@@ -120,7 +120,7 @@ var (
 		Help: "Retention of the history that peer get --at and the web UI read. Off: no history is kept on disk."},
 		historyAge, field(History, func(r *Retention) *time.Duration { return &r.Age }))
 	HistoryMaxSize = stored(Setting{Name: "history-max-size",
-		Help: "Disk space for the history on each peer; the oldest entries are removed first. " + smallDisks},
+		Help: "Disk space for the history on each peer; the largest writer loses its oldest entries first. " + smallDisks},
 		archiveSize, field(History, func(r *Retention) *int64 { return &r.Bytes }))
 	LogRetention = stored(Setting{Name: "log-retention",
 		Help: "How long nodes keep rotated logs and those of deleted pods for peer logs. Off deletes the archive."},
