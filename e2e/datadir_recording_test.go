@@ -153,7 +153,7 @@ func (h *recordedHost) pack(t *testing.T) {
 	peer := h.Peers[0]
 	must(t, errors.Join(peer.Stop(t.Context()), peer.Kill(), device.SweepAll(containerd.StateDir(peer.Dir)), lab.UnmountBelow(peer.Dir)))
 	args := []string{"--create", "--sparse", "--xattrs", "--xattrs-include=*", "--numeric-owner", "--sort=name", "--directory", h.root}
-	for _, left := range []string{"bin", "containerd", "reserve", "kubectl-cache", "audit.log", "machine.json"} {
+	for _, left := range []string{"bin", "containerd", "reserve", "headroom", "kubectl-cache", "audit.log", "machine.json"} {
 		args = append(args, "--exclude=./data/"+left)
 	}
 	archive := must1(exec.CommandContext(t.Context(), "tar", append(args, "--exclude=./first-backups", ".")...).Output())(t)

@@ -215,20 +215,17 @@ func (s *smallDisk) fill(t *testing.T) {
 	wants(t, s.remote(t, "logs", "first"), firstPodLog)
 
 	// The registry's garbage and the imported image go first, so the disk is filled again until the later steps are needed.
-	for _, reason := range []string{"LogsTrimmed", "KeptVolumeDeleted"} {
-		polling.Until(t, time.Second, 2*soon, "there is an event "+reason, func(ctx context.Context) error {
-			s.squeeze(t, 10)
-			return s.hasEvent(reason)(ctx)
-		})
-	}
+	polling.Until(t, time.Second, 2*soon, "the logs are trimmed, and the node has disk pressure", func(ctx context.Context) error {
+		s.squeeze(t, 10)
+		return errors.Join(s.hasEvent("LogsTrimmed")(ctx), s.pressed(s.peer, corev1.NodeDiskPressure, corev1.TaintNodeDiskPressure, true)(ctx))
+	})
 	wants(t, s.eventReasons(t), "KeptImagesRemoved")
 	s.pushFails(t, []string{"not enough disk space", "peer df"}, s.build(t), "web:refused")
-	polling.Until(t, often, soon, "the kept volume is deleted", func(context.Context) error {
-		if _, err := os.Stat(s.keptVolume); !os.IsNotExist(err) {
-			return errNotYet
-		}
-		return nil
-	})
+	// The kept volume is too small to end the pressure.
+	if conditions := s.kubectl(t, "get", "node", s.peer.Name, "-o", "jsonpath={.status.conditions}"); strings.Contains(conditions, "kept volumes") {
+		t.Errorf("the node asks for the deletion of the kept volume: %s", conditions)
+	}
+	wants(t, read(t, filepath.Join(s.keptVolume, "file")), "precious")
 }
 
 // squeeze adds a file, so that at most so many percent of the disk are free.

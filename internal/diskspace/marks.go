@@ -25,6 +25,9 @@ type Marks struct {
 	Collect int64 `json:"collect"`
 	// Alert: ShoalDiskNearlyFull fires.
 	Alert int64 `json:"alert"`
+	// Pause: the pods whose claim or host path grows are paused, until Resume is free. On a small disk these two are above Alert.
+	Resume int64 `json:"resume"`
+	Pause  int64 `json:"pause"`
 	// Refuse: pushes, backups, restores and new replicas are refused.
 	Refuse int64 `json:"refuse"`
 	// Trim: archived logs and history are deleted.
@@ -40,6 +43,8 @@ const (
 	maxWriteMargin = 128 << 20
 	// minTrim, or a tenth of a smaller disk, stays free even if eviction is disabled: the store and the live logs need it.
 	minTrim = 256 << 20
+	// minPauseMargin, or a twentieth of a smaller disk, is the least distance from Trim to Pause. A fast writer uses it before it is stopped.
+	minPauseMargin = 256 << 20
 )
 
 // MarksFor derives the marks of a disk from its size and its eviction threshold, both in bytes.
@@ -47,7 +52,10 @@ func MarksFor(size, evict int64) Marks {
 	step := min(size/100, maxStep)
 	trim := max(evict, min(minTrim, size/10))
 	refuse := trim + min(step, maxWriteMargin)
-	return Marks{Target: trim + 10*step, Collect: trim + 5*step, Alert: trim + 3*step, Refuse: refuse, Trim: trim, Evict: evict}
+	pause := trim + max(2*step, min(minPauseMargin, size/20))
+	return Marks{
+		Target: trim + 10*step, Collect: trim + 5*step, Alert: trim + 3*step, Resume: pause + step, Pause: pause, Refuse: refuse, Trim: trim, Evict: evict,
+	}
 }
 
 // TrimTarget is where trimming stops. It is below Refuse, so that no log is deleted to admit a write.

@@ -101,6 +101,9 @@ func (p *Snapshot) diagnosePod(pod *corev1.Pod) diagnosis {
 	case node == "":
 		return p.unscheduled(pod)
 	}
+	if d, paused := pausedForDiskSpace(pod); paused {
+		return d
+	}
 	if d, blocked := p.blocked(pod); blocked {
 		return d
 	}

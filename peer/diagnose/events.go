@@ -12,6 +12,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/rules/filleddisk"
 	"shoal/peer/health/alerts"
 	"shoal/peer/state/feed"
 	"shoal/placement"
@@ -132,7 +133,7 @@ func (e *evaluation) cleared(event *corev1.Event, o feed.Object) bool {
 		if is("ResizeDeferred", "ResizeError", "ResizeInfeasible") {
 			return placement.PodCondition(o, corev1.PodResizePending) == nil && placement.PodCondition(o, corev1.PodResizeInProgress) == nil
 		}
-		return is("EvictionPostponed", "Frozen", "StartStuck") && e.diagnose(o).sign.Weight() <= Well.Weight()
+		return is("EvictionPostponed", "Frozen", filleddisk.ReasonPaused, "StartStuck") && e.diagnose(o).sign.Weight() <= Well.Weight()
 	case *appsv1.DaemonSet:
 		return is("FailedDaemonPod") && o.Status.NumberReady >= o.Status.DesiredNumberScheduled
 	case *batchv1.CronJob:

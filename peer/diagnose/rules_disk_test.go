@@ -32,6 +32,30 @@ func TestFilledDiskNamesTheDiskAndThePod(t *testing.T) {
 	}
 }
 
+func TestPausedPodIsNamedWithItsClaimAndTheWayOut(t *testing.T) {
+	const message = "The pod is paused, because the claim data has grown to 5.0 GiB."
+	c := cluster{}
+	c.host("b", corev1.ConditionTrue)
+	pod := c.site("shop", "db", "b").pods[0]
+	since := metav1.NewTime(c.snapshot().At.Add(-2 * filledDiskFor))
+	pod.Status.Conditions = nil
+	for _, kind := range []corev1.PodConditionType{corev1.PodReady, corev1.ContainersReady} {
+		pod.Status.Conditions = append(pod.Status.Conditions, corev1.PodCondition{
+			Type: kind, Status: corev1.ConditionFalse, Reason: filleddisk.ReasonPaused, Message: message, LastTransitionTime: since,
+		})
+	}
+	said := map[string]string{"the problems": fmt.Sprintf("%+v", c.snapshot().Problems())}
+	for _, ref := range []Ref{{Kind: kindNode, Name: "b"}, {Kind: "Deployment", Namespace: "shop", Name: "db"}} {
+		x, _ := c.snapshot().Explain(ref)
+		said[ref.Kind] = fmt.Sprintf("%+v", x)
+	}
+	for what, got := range said {
+		if !strings.Contains(got, message) || !strings.Contains(got, "peer exec -it -n shop "+pod.Name) {
+			t.Errorf("%s: %s", what, got)
+		}
+	}
+}
+
 func TestWhyNamesTheFullDiskOfAPeerThatHasExited(t *testing.T) {
 	c := cluster{}
 	c.host("b", corev1.ConditionTrue)

@@ -14,6 +14,7 @@ import (
 	"shoal/internal/rules/localvolume"
 	"shoal/internal/rules/reclaim"
 	"shoal/peer/host/datadir"
+	"shoal/peer/node/growth"
 	"shoal/peer/node/space"
 	"shoal/peer/state/feed"
 	"shoal/placement/replvol"
@@ -31,6 +32,7 @@ const (
 type volumeDir struct {
 	path string
 	kind diskspace.Kind
+	pv   *corev1.PersistentVolume // nil for the peer's own directories
 }
 
 // volumeDirs lists the directories of the node's local volumes, and of its replicas that are kept for `peer undo`.
@@ -52,11 +54,11 @@ func (n *Node) volumeDirs(ctx context.Context) (dirs []volumeDir, err error) {
 			if reclaim.Released(pv) {
 				kind = diskspace.KeptVolumes
 			}
-			dirs = append(dirs, volumeDir{pv.Spec.Local.Path, kind})
+			dirs = append(dirs, volumeDir{pv.Spec.Local.Path, kind, pv})
 		case pv.Spec.CSI != nil && pv.Spec.CSI.Driver == replvol.Driver && reclaim.Released(pv):
 			for _, replica := range replicas {
 				if replica.Volume == pv.Spec.CSI.VolumeHandle {
-					dirs = append(dirs, volumeDir{replica.Path, diskspace.KeptVolumes})
+					dirs = append(dirs, volumeDir{replica.Path, diskspace.KeptVolumes, pv})
 				}
 			}
 		}
@@ -64,12 +66,32 @@ func (n *Node) volumeDirs(ctx context.Context) (dirs []volumeDir, err error) {
 	return dirs, err
 }
 
-// hasKeptVolumes implements space.Stores.KeptVolumes.
-func (n *Node) hasKeptVolumes(ctx context.Context) bool {
+// keptVolumes implements space.Stores.KeptVolumes. Nothing writes to such a volume, so each is measured once for each release.
+func (n *Node) keptVolumes(ctx context.Context) (kept []space.KeptVolume) {
 	dirs, _ := n.volumeDirs(ctx) // evictions do not wait for what cannot be read
-	return slices.ContainsFunc(dirs, func(dir volumeDir) bool {
-		return dir.kind == diskspace.KeptVolumes && diskspace.SameDisk(n.cfg.DataDir, dir.path)
+	dirs = slices.DeleteFunc(dirs, func(dir volumeDir) bool {
+		return dir.kind != diskspace.KeptVolumes || dir.pv.Status.LastPhaseTransitionTime == nil || !diskspace.SameDisk(n.cfg.DataDir, dir.path)
 	})
+	slices.SortStableFunc(dirs, func(a, b volumeDir) int {
+		return a.pv.Status.LastPhaseTransitionTime.Compare(b.pv.Status.LastPhaseTransitionTime.Time)
+	})
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	sizes := map[string]space.KeptVolume{}
+	for _, dir := range dirs {
+		key := dir.path + "@" + dir.pv.ResourceVersion
+		v, known := n.keptSizes[key]
+		if !known {
+			v = space.KeptVolume{Name: dir.pv.Name, Namespace: dir.pv.Spec.ClaimRef.Namespace}
+			v.Bytes, v.Inodes = growth.Size(ctx, dir.path)
+		}
+		if known || v.Inodes > 1 { // otherwise its turn came after the timeout, or it is empty
+			sizes[key] = v
+		}
+		kept = append(kept, v)
+	}
+	n.keptSizes = sizes
+	return kept
 }
 
 // DiskReport measures what uses the node's disks. Concurrent calls share one measurement.
@@ -144,11 +166,11 @@ func (n *Node) countDirs(ctx context.Context, tally *diskspace.Tally) error {
 	dir := datadir.Dir(n.cfg.DataDir)
 	volumes, err := n.volumeDirs(ctx)
 	all := []volumeDir{
-		{dir.Store(), diskspace.Store}, {dir.History(), diskspace.History}, {dir.Programs(), diskspace.Binaries},
-		{dir.Registry(), diskspace.Registry}, {n.disks.logDir, diskspace.LogArchive},
+		{dir.Store(), diskspace.Store, nil}, {dir.History(), diskspace.History, nil}, {dir.Programs(), diskspace.Binaries, nil},
+		{dir.Registry(), diskspace.Registry, nil}, {n.disks.logDir, diskspace.LogArchive, nil},
 	}
 	// Each directory counts once, so the last two get what no PersistentVolume names.
-	all = append(append(all, volumes...), volumeDir{dir.Copies(), diskspace.Replicas}, volumeDir{dir.LocalVolumes(), diskspace.LocalVolumes})
+	all = append(append(all, volumes...), volumeDir{dir.Copies(), diskspace.Replicas, nil}, volumeDir{dir.LocalVolumes(), diskspace.LocalVolumes, nil})
 	for _, d := range all {
 		if d.path != "" {
 			tally.Walk(ctx, d.path, d.kind)

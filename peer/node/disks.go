@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"shoal/internal/sysmon"
 	"shoal/peer/host/datadir"
 	"shoal/peer/node/ephemeral"
+	"shoal/peer/node/growth"
 	"shoal/peer/node/space"
 	"shoal/runtime/containerd"
 	"shoal/runtime/containerd/embedded"
@@ -54,8 +56,20 @@ func (d *disks) measure() ([]space.Disk, error) {
 		basis := diskspace.Basis(disk.Size)
 		disk.Marks = diskspace.MarksFor(basis, d.thresholds.DiskBytes(basis, disk.Data, disk.Images))
 		disk.FewInodes = disk.Data && d.thresholds.FewInodes(disk.InodesFree, disk.Inodes)
+		if disk.FewInodes {
+			disk.MissingInodes = d.thresholds.MissingInodes(disk.InodesFree, disk.Inodes)
+		}
 	}
 	return all, nil
+}
+
+// data measures the disk with the data directory.
+func (d *disks) data() (diskspace.Usage, diskspace.Marks, error) {
+	all, err := d.measure()
+	if err != nil {
+		return diskspace.Usage{}, diskspace.Marks{}, err
+	}
+	return all[0].Usage, all[0].Marks, nil
 }
 
 // findImages asks the runtime for the directory of its images. If the runtime is down, the last response stays valid.
@@ -75,36 +89,53 @@ func (d *disks) images() string {
 
 // ownDisks creates the owner of the node's disk space, and connects it to the writers.
 func (n *Node) ownDisks() {
-	stores := space.Stores{Images: n.images, KeptVolumes: n.hasKeptVolumes}
+	stores := space.Stores{Images: n.images, KeptVolumes: n.keptVolumes}
 	if n.logs != nil {
 		stores.Logs = n.logs
 		n.logs.OverBudget = func(bytes int64) { n.owner.OverBudget(space.ReasonLogsTrimmed, bytes) }
 	}
 	n.owner = space.New(space.Config{
-		Disks: n.disks.measure, Thresholds: n.cfg.Images, Now: time.Now, Log: n.cfg.Log,
+		Disks: n.disks.measure, Thresholds: n.cfg.Images, Paused: n.growth.Waiting, Now: time.Now, Log: n.cfg.Log,
 		Event: func(eventType, reason, message string) { n.client.event(n.cfg.reference(), eventType, reason, message) },
 	}, stores)
 	n.status.disks = n.owner
-	n.ephemeral = n.cfg.newEphemeralEvictor()
+	n.evictor.volumes = n.growth.Largest
+	n.ephemeral = n.cfg.newEphemeralEvictor(n.growth)
 	n.ephemeral.Fail = n.agent.Fail
 	if n.cfg.Space != nil {
 		n.cfg.Space.SetOwner(n.owner)
 	}
 }
 
-func (c Config) newEphemeralEvictor() *ephemeral.Evictor {
+func (c Config) newEphemeralEvictor(guard *growth.Guard) *ephemeral.Evictor {
 	logs, _ := c.podLogs()
-	return &ephemeral.Evictor{DataDir: datadir.Dir(c.DataDir), LogDir: logs, CgroupRoot: c.cgroupRoot(), Log: c.Log}
+	return &ephemeral.Evictor{DataDir: datadir.Dir(c.DataDir), LogDir: logs, CgroupRoot: c.cgroupRoot(), PauseFiller: guard.PauseFiller, Log: c.Log}
+}
+
+func (c Config) newGrowthGuard(d *disks, changed func(), event func(*corev1.Pod, string)) *growth.Guard {
+	logs, _ := c.podLogs()
+	return growth.New(growth.Config{
+		DataDir: datadir.Dir(c.DataDir), LogDir: logs, StateDir: filepath.Join(containerd.StateDir(c.DataDir), "paused"), Disk: d.data,
+		Changed: changed, Event: event, Log: c.Log,
+		Processes: func(cgroup string) (map[int]bool, error) {
+			cgroups, err := containerd.PodCgroups(c.cgroupRoot(), cgroup)
+			if err != nil {
+				return nil, err
+			}
+			return cgroups.Processes()
+		},
+	})
 }
 
 // RelieveDisk is [Node.RelieveDisk] for a peer that cannot start. It needs only DataDir, CgroupParent, Platform and Log.
 func RelieveDisk(ctx context.Context, cfg Config) {
 	if !cfg.Platform.Simulated() {
-		cfg.newEphemeralEvictor().Relieve(ctx)
+		guard := cfg.newGrowthGuard(&disks{dataDir: cfg.DataDir}, func() {}, func(*corev1.Pod, string) {})
+		cfg.newEphemeralEvictor(guard).Relieve(ctx)
 	}
 }
 
-// RelieveDisk evicts the pods whose ephemeral storage keeps the peer from writing to its data directory, if there are any.
+// RelieveDisk evicts or pauses the pods whose files keep the peer from writing to its data directory, if there are any.
 func (n *Node) RelieveDisk(ctx context.Context) {
 	if !n.cfg.Platform.Simulated() {
 		n.ephemeral.Relieve(ctx)
@@ -129,11 +160,19 @@ func (n *Node) Guard() *diskspace.Guard { return n.cfg.Space }
 
 // DiskMarks returns the marks of the disk with the data directory. They are zero if the disk cannot be measured.
 func (n *Node) DiskMarks() diskspace.Marks {
-	all, err := n.disks.measure()
-	if err != nil {
-		return diskspace.Marks{}
+	_, marks, _ := n.disks.data()
+	return marks
+}
+
+// keepHeadroom sets the peer's headroom aside, unless that would pause a pod.
+func (n *Node) keepHeadroom() {
+	usage, marks, err := n.disks.data()
+	if err == nil && !n.cfg.Platform.Simulated() {
+		err = datadir.Dir(n.cfg.DataDir).KeepHeadroom(diskspace.Basis(usage.Size), usage.Free-marks.Resume)
 	}
-	return all[0].Marks
+	if err != nil {
+		n.cfg.Log.Debug("cannot set space aside for a full disk", "error", err)
+	}
 }
 
 // tidyEvery is the interval at which the node looks for files that nothing needs any more.
@@ -145,7 +184,8 @@ func (n *Node) tendDisks(ctx context.Context) error {
 	for {
 		n.disks.findImages(ctx, n.engine)
 		n.RelieveDisk(ctx) // before the round, which would delete history and kept volumes for a pod's scratch files
-		before := n.owner.Pressure()
+		n.keepHeadroom()
+		before, needed := n.owner.Pressure(), n.owner.NeededVolumes()
 		evict, err := n.owner.Round(ctx)
 		if err != nil {
 			n.cfg.Log.Warn("cannot measure the node's disk", "error", err)
@@ -153,7 +193,7 @@ func (n *Node) tendDisks(ctx context.Context) error {
 		if n.owner.Pressure() {
 			n.status.pressed.Note(stats.Pressure{Disk: true}, time.Now())
 		}
-		if n.owner.Pressure() != before {
+		if n.owner.Pressure() != before || !slices.Equal(n.owner.NeededVolumes(), needed) {
 			n.standing.changed.give()
 		}
 		if evict {

@@ -21,7 +21,9 @@ type evictor struct {
 	agent  *pods.Agent
 	bound  *dispatcher
 	status *status
-	log    *slog.Logger
+	// volumes returns the bytes of the largest claim or host path on a disk under pressure, and the size of that disk.
+	volumes func() (largest, diskSize int64)
+	log     *slog.Logger
 }
 
 // relieveMemory evicts a pod if the node is under memory pressure.
@@ -45,6 +47,10 @@ func (e *evictor) evict(ctx context.Context, resource corev1.ResourceName, signa
 	if err != nil {
 		e.log.Warn("the node is under pressure and cannot tell what its pods use", "error", err)
 		return
+	}
+	if resource == corev1.ResourceEphemeralStorage {
+		largest, diskSize := e.volumes()
+		consumers = plan.Outweighing(consumers, largest, diskSize)
 	}
 	for _, c := range plan.RankForEviction(consumers, resource) {
 		if e.agent.Disrupt(c.Pod.UID, signal, plan.EvictionMessage(c, resource)) {

@@ -27,6 +27,7 @@ import (
 	"shoal/peer/liveness/clock"
 	"shoal/peer/node/ephemeral"
 	"shoal/peer/node/events"
+	"shoal/peer/node/growth"
 	"shoal/peer/node/space"
 	"shoal/peer/pki"
 	"shoal/peer/state/feed"
@@ -159,7 +160,9 @@ type Node struct {
 
 	owner     *space.Owner
 	ephemeral *ephemeral.Evictor
-	reporting singleflight.Group // of DiskReport
+	growth    *growth.Guard
+	keptSizes map[string]space.KeptVolume // only the owner's rounds use it
+	reporting singleflight.Group          // of DiskReport
 	meter     volumeMeter
 }
 
@@ -200,6 +203,7 @@ func (n *Node) Run(ctx context.Context, changed func(kind, namespace, name strin
 		group.Go(func() error { return n.plugins.Run(ctx) })
 		group.Go(func() error { return n.csi.Run(ctx) })
 		group.Go(func() error { return n.maintainLogs(ctx) })
+		group.Go(func() error { return n.growth.Run(ctx) })
 		group.Go(func() error { return n.status.monitor.Run(ctx) })
 	}
 	if n.cfg.Feeder != nil {

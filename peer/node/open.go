@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/consensus/bugs"
+	"shoal/internal/rules/filleddisk"
 	"shoal/peer/host/datadir"
 	"shoal/peer/state/feed"
 	"shoal/peer/transport"
@@ -200,7 +201,7 @@ func (s *podResources) podDevices() engine.Devices {
 }
 
 // newAgent creates the agent, which runs the pods.
-func (g *base) newAgent(s *podResources) (*pods.Agent, error) {
+func (g *base) newAgent(s *podResources, paused func(types.UID) string) (*pods.Agent, error) {
 	c := g.cfg
 	logs, links := c.podLogs()
 	var frozen func(types.UID) bool
@@ -223,7 +224,7 @@ func (g *base) newAgent(s *podResources) (*pods.Agent, error) {
 		Ledger: s.ledger, Node: func(ctx context.Context) (*corev1.Node, error) { return g.client.node(ctx, c.Self.Name) },
 		Allocatable: g.host.Allocatable, Frozen: frozen, LeaseDriver: leaseDriver, Exempt: g.engine.Exempt, Freezer: freezer, Alone: s.only.get,
 		DNS: pods.DNS{Domain: c.Self.Cluster().Domain(), NodeIPs: c.addresses()}, Dial: c.Platform.DialPod, Logger: c.Log,
-		ServedElsewhere: func(key types.NamespacedName) bool { return len(g.otherNodesOf(key)) > 0 },
+		ServedElsewhere: func(key types.NamespacedName) bool { return len(g.otherNodesOf(key)) > 0 }, Paused: paused,
 	}
 	if !c.Platform.Simulated() {
 		config.Ulimits = ulimitRanges
@@ -250,7 +251,11 @@ func (g *base) newStatus(s *podResources) *status {
 // build creates the agent and the components that depend on it.
 func build(g *base, s *podResources) (*Node, error) {
 	c, status := g.cfg, g.newStatus(s)
-	agent, err := g.newAgent(s)
+	var agent *pods.Agent
+	guard := c.newGrowthGuard(g.disks, func() { agent.Look() }, func(pod *corev1.Pod, message string) {
+		g.client.event(pod, corev1.EventTypeWarning, filleddisk.ReasonPaused, message)
+	})
+	agent, err := g.newAgent(s, guard.Paused)
 	if err != nil {
 		return nil, err
 	}
@@ -297,7 +302,7 @@ func build(g *base, s *podResources) (*Node, error) {
 	limit.runtime, _ = g.engine.(podsLimiter)
 	n := &Node{
 		base: g, podResources: s, watchdog: &watchdog{runtime: g.engine}, agent: agent, stats: measured, kubelet: served,
-		static: static, bound: bound, status: status, images: images, follower: follower, limit: limit,
+		static: static, bound: bound, status: status, images: images, follower: follower, limit: limit, growth: guard,
 		evictor: &evictor{engine: g.engine, stats: measured, agent: agent, bound: bound, status: status, log: c.Log},
 	}
 	n.ownDisks()

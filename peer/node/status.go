@@ -23,6 +23,7 @@ import (
 
 	"shoal/internal/rules/guest"
 	"shoal/internal/rules/protocol"
+	"shoal/internal/rules/reclaim"
 	"shoal/internal/rules/visitors"
 	"shoal/internal/sleep"
 	"shoal/mesh/dualstack"
@@ -266,6 +267,7 @@ func (s *status) describe(measured measurement) (*corev1.Node, error) {
 	if s.disks != nil {
 		pressure.Disk = s.disks.Pressure()
 		pressure.Inodes = s.disks.FewInodes()
+		pressure.DiskNote = reclaim.Needed(s.disks.NeededVolumes())
 	}
 	pressure.ShuttingDown = s.standing.closing.Load()
 	capacity, allocatable := s.host.Capacity(), s.host.Allocatable()

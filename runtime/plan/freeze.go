@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/deadlines"
+	"shoal/internal/rules/filleddisk"
 )
 
 // ReasonFrozen is the reason of a frozen pod's conditions Ready and ContainersReady, and of the event that reports the freeze.
@@ -50,10 +51,13 @@ func (s *PodState) frozenBy() string {
 	return ""
 }
 
-// explainFrozen sets the reason and message of a frozen pod's readiness condition.
+// explainFrozen sets the reason and message of a frozen or paused pod's readiness condition.
 func (p *planner) explainFrozen(c *corev1.PodCondition) {
 	if why := p.state.frozenBy(); why != "" && p.anyRunning() {
 		c.Reason = ReasonFrozen
 		c.Message = why
+	} else if p.state.Paused != "" && p.anyRunning() {
+		c.Reason = filleddisk.ReasonPaused
+		c.Message = p.state.Paused
 	}
 }

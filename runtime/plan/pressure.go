@@ -51,6 +51,15 @@ func RankForEviction(consumers []Consumer, name corev1.ResourceName) []Consumer 
 	return ranked
 }
 
+// disproportion is the fraction of a disk from which a pod's ephemeral storage counts however large the volumes beside it are.
+const disproportion = 10
+
+// Outweighing returns the consumers of a disk that use at least as much as its largest claim or host path, or a tenth of the disk. The others rank
+// behind that volume. No eviction frees it, so they would all be evicted in its place.
+func Outweighing(consumers []Consumer, largestVolume, diskSize int64) []Consumer {
+	return slices.DeleteFunc(slices.Clone(consumers), func(c Consumer) bool { return c.used() < min(largestVolume, diskSize/disproportion) })
+}
+
 func requestOf(pod *corev1.Pod, name corev1.ResourceName) int64 {
 	requests := resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})
 	amount := requests[name]

@@ -58,3 +58,15 @@ func TestImagesInUseAreKept(t *testing.T) {
 		t.Errorf("unused: %+v", unused)
 	}
 }
+
+func TestNeighboursOfALargeVolumeAreNotEvicted(t *testing.T) {
+	var all []Consumer
+	for _, used := range []int64{0, 30, 100} {
+		all = append(all, Consumer{Pod: &corev1.Pod{}, Containers: map[string]int64{"main": used}})
+	}
+	for largestVolume, want := range map[int64]int{0: 3, 20: 2, 800: 1} {
+		if got := Outweighing(all, largestVolume, 1000); len(got) != want || got[want-1].used() != 100 {
+			t.Errorf("beside a volume of %d, %v may be evicted", largestVolume, got)
+		}
+	}
+}

@@ -28,6 +28,8 @@ type PodState struct {
 	// FrozenSince is when the pod was frozen for the node lease, or zero. FrozenByOther is the reason for any other long freeze.
 	FrozenSince   time.Time
 	FrozenByOther string
+	// Paused, if set, says why the pod's processes are stopped for disk space.
+	Paused string
 
 	HostIPs    []netip.Addr
 	Sandbox    *engine.Sandbox         // nil if there is none
@@ -218,7 +220,7 @@ func (s *PodState) Active() bool {
 
 // ready reports whether a started container is not frozen and passes its readiness probe. Without one, it must not await its port.
 func (s *PodState) ready(c *corev1.Container, cur *engine.ContainerState) bool {
-	if s.frozenBy() != "" || !s.started(c, cur) {
+	if s.frozenBy() != "" || s.Paused != "" || !s.started(c, cur) {
 		return false
 	}
 	if c.ReadinessProbe == nil {

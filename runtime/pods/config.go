@@ -69,6 +69,8 @@ type Config struct {
 	Allocatable func() corev1.ResourceList
 	// Frozen reports whether a pod is frozen for a volume, which excuses failed liveness and startup probes; optional.
 	Frozen func(types.UID) bool
+	// Paused returns why a pod's processes are stopped for disk space, or "". Call [Agent.Look] when that changes; optional.
+	Paused func(types.UID) string
 	// ServedElsewhere reports whether a Service has a ready endpoint on another node; optional.
 	ServedElsewhere func(service types.NamespacedName) bool
 	// ListensElsewhere asks other nodes whether a replica of a Compose service listens on a TCP port there; optional.
@@ -122,6 +124,9 @@ func (cfg Config) complete() (Config, error) {
 	}
 	if cfg.Frozen == nil {
 		cfg.Frozen = func(types.UID) bool { return false }
+	}
+	if cfg.Paused == nil {
+		cfg.Paused = func(types.UID) string { return "" }
 	}
 	if cfg.Exempt == nil {
 		cfg.Exempt = func(string, bool) error { return nil }

@@ -73,8 +73,12 @@ func (w *worker) noteFrozen(since time.Time, other string) {
 	w.poke()
 }
 
-// excusesProbe reports whether a failed probe does not count because the pod is frozen right now. Only a backup excuses a readiness probe.
+// excusesProbe reports whether a failed probe does not count because the pod is frozen or paused right now. Only a backup excuses a
+// readiness probe.
 func (h *host) excusesProbe(uid types.UID, readiness bool) bool {
+	if !readiness && h.cfg.Paused(uid) != "" {
+		return true
+	}
 	return !readiness && h.cfg.Frozen(uid) || h.cfg.Freezer != nil && slices.ContainsFunc(h.cfg.Freezer.Frozen(), func(f engine.Frozen) bool {
 		return f.PodUID == string(uid) && (!readiness || f.Reason == engine.FrozenByBackup)
 	})

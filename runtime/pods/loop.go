@@ -58,6 +58,7 @@ func (w *worker) step(ctx context.Context, predecessor, rival *corev1.Pod) (wake
 	}
 	w.applyFence(predecessor)
 	w.state.VolumeInUse = describeRival(rival)
+	w.state.Paused = w.host.cfg.Paused(w.uid)
 	refreshAt := w.refreshIfDue(ctx, now)
 
 	w.consultLedger()

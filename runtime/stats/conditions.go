@@ -21,9 +21,10 @@ import (
 // Pressure holds the inputs of a node's conditions: resource pressure, and the state of the container runtime and the host.
 type Pressure struct {
 	Memory, Disk, PIDs bool
-	Inodes             bool  // Disk is for lack of inodes
-	Runtime            error // nil: ready
-	ShuttingDown       bool  // the host is shutting down
+	Inodes             bool   // Disk is for lack of inodes
+	DiskNote           string // ends the message of the disk's condition
+	Runtime            error  // nil: ready
+	ShuttingDown       bool   // the host is shutting down
 }
 
 // Pressure measures the current pressure. It leaves Disk unset: a disk is under pressure only after the node has reclaimed space.
@@ -122,7 +123,8 @@ func Conditions(p Pressure, old []corev1.NodeCondition, now time.Time) []corev1.
 	out := []corev1.NodeCondition{
 		pressure(corev1.NodeMemoryPressure, p.Memory, "KubeletHasInsufficientMemory", "KubeletHasSufficientMemory",
 			"kubelet has insufficient memory available", "kubelet has sufficient memory available"),
-		pressure(corev1.NodeDiskPressure, p.Disk, "KubeletHasDiskPressure", "KubeletHasNoDiskPressure", disk, "kubelet has no disk pressure"),
+		pressure(corev1.NodeDiskPressure, p.Disk, "KubeletHasDiskPressure", "KubeletHasNoDiskPressure", disk+p.DiskNote,
+			"kubelet has no disk pressure"+p.DiskNote),
 		pressure(corev1.NodePIDPressure, p.PIDs, "KubeletHasInsufficientPID", "KubeletHasSufficientPID", "kubelet has insufficient PID available",
 			"kubelet has sufficient PID available"),
 		ready,

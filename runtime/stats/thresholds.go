@@ -49,6 +49,14 @@ func (t Thresholds) FewInodes(free, all int64) bool {
 	return t[signalNodeInodes].crossed(uint64(free), uint64(all))
 }
 
+// MissingInodes returns how many inodes must be freed to end that pressure.
+func (t Thresholds) MissingInodes(free, all int64) int64 {
+	if !t.FewInodes(free, all) {
+		return 0
+	}
+	return max(int64(t[signalNodeInodes].Amount), int64(t[signalNodeInodes].Share*float64(all))+1) - free
+}
+
 // ParseThresholds reads items such as "memory.available<200Mi" or "nodefs.available<5%". Other signals keep the kubelet's defaults.
 // https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#hard-eviction-thresholds
 func ParseThresholds(items []string) (Thresholds, error) {

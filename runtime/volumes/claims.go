@@ -73,6 +73,11 @@ func (m *Manager) mountClaim(ctx context.Context, pod *corev1.Pod, v *corev1.Vol
 		return source{}, time.Time{}, err
 	}
 	s, err = m.ownVolume(pod, volume, pv, readOnly)
+	if err == nil {
+		if err := m.linkClaim(pod.UID, volume, s.path); err != nil {
+			m.log.Warn("a pod is not paused if its claim fills the disk", "pod", pod.Namespace+"/"+pod.Name, "volume", volume, "error", err)
+		}
+	}
 	s.lost = lost
 	s.plugin, s.exposedAs = localPlugin, pv.Name
 	if pv.Spec.HostPath != nil {

@@ -1,5 +1,5 @@
 // Package filleddisk has the rules for a pod that was evicted because its ephemeral storage filled its node's disk. The node marks the pod, the
-// workload controllers delay its replacement, and the diagnosis reports both.
+// workload controllers delay its replacement, and the diagnosis reports both. A pod whose claim or host path fills the disk is paused instead.
 package filleddisk
 
 import (
@@ -25,6 +25,20 @@ const (
 // Of returns the pod's Condition, or nil.
 func Of(pod *corev1.Pod) *corev1.PodCondition {
 	i := slices.IndexFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == Condition && c.Status == corev1.ConditionTrue })
+	if i < 0 {
+		return nil
+	}
+	return &pod.Status.Conditions[i]
+}
+
+// ReasonPaused is the reason of a paused pod's readiness conditions, and of the event about the pause.
+const ReasonPaused = "PausedForDiskSpace"
+
+// Paused returns the condition that says why a pod is paused, or nil.
+func Paused(pod *corev1.Pod) *corev1.PodCondition {
+	i := slices.IndexFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.ContainersReady && c.Reason == ReasonPaused
+	})
 	if i < 0 {
 		return nil
 	}

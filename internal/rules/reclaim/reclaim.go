@@ -5,14 +5,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
-
-	"shoal/internal/rules/localvolume"
 )
 
 // Released reports whether a volume has the reclaim policy Delete and has lost its claim.
@@ -31,37 +30,46 @@ func deletesWithClaim(pv *corev1.PersistentVolume) bool {
 const Discarded = "discarded"
 
 // Kept reports whether a released volume still waits for `peer undo`. keep is the setting keep-deleted, and nodes are those that store the volume.
-// The wait ends early if one of them has disk pressure, or if the volume's object is deleted by hand.
+// The wait ends early if one of them needs the volume's space, or if the volume's object is deleted by hand.
 func Kept(pv *corev1.PersistentVolume, keep time.Duration, now time.Time, nodes ...*corev1.Node) bool {
 	released := pv.Status.LastPhaseTransitionTime
-	if keep <= 0 || released == nil || pv.DeletionTimestamp != nil || slices.ContainsFunc(nodes, hasDiskPressure) && !onAnotherDisk(pv) {
+	if keep <= 0 || released == nil || pv.DeletionTimestamp != nil || slices.ContainsFunc(nodes, needsSpaceOf(pv)) {
 		return false
 	}
 	return now.Before(released.Add(keep)) && (pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != Discarded)
 }
 
-// ReasonDeletedEarly is the reason of the event about a kept volume that disk pressure deletes.
+// ReasonDeletedEarly is the reason of the event about a kept volume that is deleted for its space.
 const ReasonDeletedEarly = "KeptVolumeDeleted"
 
-// DeletedEarly returns the message of that event if only the disk pressure of a node ends the wait of a volume, and otherwise "".
+// DeletedEarly returns the message of that event if only a node's need for space ends the wait of a volume, and otherwise "".
 func DeletedEarly(pv *corev1.PersistentVolume, keep time.Duration, now time.Time, nodes ...*corev1.Node) string {
 	if !Released(pv) || !Kept(pv, keep, now) || Kept(pv, keep, now, nodes...) {
 		return ""
 	}
-	claim, node := pv.Spec.ClaimRef, nodes[slices.IndexFunc(nodes, hasDiskPressure)]
-	return fmt.Sprintf("Deleting the kept volume of claim %s/%s before keep-deleted is over, because node %s has disk pressure",
+	claim, node := pv.Spec.ClaimRef, nodes[slices.IndexFunc(nodes, needsSpaceOf(pv))]
+	return fmt.Sprintf("Deleting the kept volume of claim %s/%s before keep-deleted is over, because node %s needs its disk space",
 		claim.Namespace, claim.Name, node.Name)
 }
 
-// onAnotherDisk reports whether deleting a volume would not relieve its node's disk pressure.
-func onAnotherDisk(pv *corev1.PersistentVolume) bool {
-	return pv.Spec.Local != nil && localvolume.NodePathAt(pv.Spec.Local.Path, pv.Name) != ""
+const neededText = "; it needs the space of the kept volumes "
+
+// Needed returns the end of the message of a node's condition DiskPressure, with which the node asks for the deletion of kept volumes. Only the
+// node knows whether that ends its shortage.
+func Needed(volumes []string) string {
+	if len(volumes) == 0 {
+		return ""
+	}
+	return neededText + strings.Join(volumes, " ")
 }
 
-func hasDiskPressure(node *corev1.Node) bool {
-	return node != nil && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeDiskPressure && c.Status == corev1.ConditionTrue
-	})
+func needsSpaceOf(pv *corev1.PersistentVolume) func(*corev1.Node) bool {
+	return func(node *corev1.Node) bool {
+		return node != nil && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+			_, names, _ := strings.Cut(c.Message, neededText)
+			return c.Type == corev1.NodeDiskPressure && c.Status != corev1.ConditionUnknown && slices.Contains(strings.Fields(names), pv.Name)
+		})
+	}
 }
 
 // Confirm is the last check before a deletion. It reports whether the volume is Released, is still stored as the caller saw it, and is not

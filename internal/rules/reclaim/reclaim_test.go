@@ -71,16 +71,20 @@ func TestKeptUntilExpiryPressureOrDeletion(t *testing.T) {
 	deleted.DeletionTimestamp = &released
 	discarded := pv.DeepCopy()
 	discarded.Spec.ClaimRef.UID = Discarded
-	node := func(pressure corev1.ConditionStatus) *corev1.Node {
-		return &corev1.Node{Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeDiskPressure, Status: pressure}}}}
+	node := func(pressure corev1.ConditionStatus, needed ...string) *corev1.Node {
+		condition := corev1.NodeCondition{Type: corev1.NodeDiskPressure, Status: pressure, Message: "kubelet has disk pressure" + Needed(needed)}
+		return &corev1.Node{Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{condition}}}
 	}
 	soon := released.Add(time.Minute)
-	if !Kept(pv, time.Hour, soon, node(corev1.ConditionFalse), node(corev1.ConditionUnknown), nil) {
+	if !Kept(pv, time.Hour, soon, node(corev1.ConditionFalse), node(corev1.ConditionUnknown, pv.Name), nil) {
 		t.Error("a volume is not kept a minute after its release")
 	}
-	pressed := node(corev1.ConditionTrue)
+	if !Kept(pv, time.Hour, soon, node(corev1.ConditionTrue), node(corev1.ConditionTrue, pv.Name+"-2")) {
+		t.Error("disk pressure deletes a volume whose space does not end it")
+	}
+	pressed := node(corev1.ConditionTrue, "other", pv.Name)
 	pressed.Name = "node-2"
-	if message := DeletedEarly(pv, time.Hour, soon, nil, pressed); !strings.Contains(message, "node node-2 has disk pressure") {
+	if message := DeletedEarly(pv, time.Hour, soon, nil, pressed); !strings.Contains(message, "node node-2 needs its disk space") {
 		t.Errorf("the event about an early deletion says %q", message)
 	}
 	if message := DeletedEarly(pv, time.Minute, soon, pressed) + DeletedEarly(deleted, time.Hour, soon, pressed) +
@@ -90,7 +94,8 @@ func TestKeptUntilExpiryPressureOrDeletion(t *testing.T) {
 	for name, kept := range map[string]bool{
 		"with the setting off":     Kept(pv, 0, released.Add(-time.Second)),
 		"after the time":           Kept(pv, time.Minute, soon),
-		"under disk pressure":      Kept(pv, time.Hour, soon, node(corev1.ConditionFalse), node(corev1.ConditionTrue)),
+		"under disk pressure":      Kept(pv, time.Hour, soon, node(corev1.ConditionFalse), pressed),
+		"though a pod is paused":   Kept(pv, time.Hour, soon, node(corev1.ConditionFalse, pv.Name)),
 		"that no claim ever had":   Kept(discarded, time.Hour, soon),
 		"though deleted by a user": Kept(deleted, time.Hour, soon),
 	} {

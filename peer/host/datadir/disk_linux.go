@@ -9,6 +9,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/moby/sys/userns"
+	"golang.org/x/sys/unix"
+
+	"shoal/internal/atomicfile"
 	"shoal/internal/sysmon"
 )
 
@@ -17,6 +21,8 @@ import (
 const (
 	reserveName  = "reserve"
 	reserveBytes = 32 << 20
+	// The headroom is a second such file, of a 256th of the disk within these bounds. The peer runs on its space once the disk is full.
+	minHeadroom, maxHeadroom = 64 << 20, 256 << 20
 	// minFreeBytes is how much must be free besides the reserve.
 	minFreeBytes = 16 << 20
 	// minFreeInodes is how many inodes should be free. The peer does not stop for a lack of them, but the store's next file would fail.
@@ -28,23 +34,56 @@ const (
 
 // Reserve sets space aside in the data directory. Its error is one sentence for the user.
 func (d Dir) Reserve() error {
-	file, err := os.OpenFile(d.path(reserveName), os.O_CREATE|os.O_RDWR, 0o600)
-	if err == nil {
-		err = errors.Join(allocate(file), file.Close())
-	}
-	if err != nil {
+	if err := allocate(d.path(reserveName), reserveBytes); err != nil {
 		return fmt.Errorf("the data directory cannot be written to: keeping %d MiB aside for an orderly stop: %w", reserveBytes>>20, err)
 	}
-	_, err = d.checkFreeSpace()
+	_, err := d.checkFreeSpace()
 	return err
 }
 
-func allocate(file *os.File) error {
-	err := syscall.Fallocate(int(file.Fd()), 0, 0, reserveBytes)
-	if errors.Is(err, syscall.EOPNOTSUPP) {
-		return nil // the file system cannot preallocate; Watch still monitors the free space
+func allocate(path string, bytes int64) error {
+	file, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return err
 	}
-	return err
+	if err = syscall.Fallocate(int(file.Fd()), 0, 0, bytes); errors.Is(err, syscall.EOPNOTSUPP) {
+		err = nil // the file system cannot preallocate; Watch still monitors the free space
+	}
+	return errors.Join(err, file.Close())
+}
+
+// Headroom is the file whose space lets the peer start and run on a full disk. The reserve cannot do that: a peer that stops gives it up.
+func (d Dir) Headroom() string { return d.path("headroom") }
+
+// KeepHeadroom allocates the headroom for a disk of some size, unless it exists or would take more than spare bytes. A disk below 1 GiB gets none.
+func (d Dir) KeepHeadroom(size, spare int64) error {
+	bytes := min(max(size/256, minHeadroom), maxHeadroom)
+	if info, err := os.Stat(d.Headroom()); bytes > min(spare, size/16) || err == nil && info.Size() >= bytes {
+		return nil
+	}
+	return allocate(d.Headroom(), bytes)
+}
+
+// ReleaseHeadroom frees the headroom, and reports whether there was any. Stop the writer that has filled the disk first.
+func (d Dir) ReleaseHeadroom() bool {
+	released := os.Remove(d.Headroom()) == nil
+	if released {
+		_ = atomicfile.SyncDir(string(d)) // a journaling file system reuses freed blocks only after a commit
+	}
+	return released
+}
+
+// ext4Withheld is the most blocks that ext4 withholds even from root (ext4_set_resv_clusters in fs/ext4/super.c).
+const ext4Withheld = 4096
+
+// writable returns the bytes that the peer can write. A container that runs as root also fills the part of an ext4 that is reserved for root,
+// and freed space then appears only there.
+func writable(disk *syscall.Statfs_t) int64 {
+	blocks := int64(disk.Bavail)
+	if disk.Type == unix.EXT4_SUPER_MAGIC && os.Geteuid() == 0 && !userns.RunningInUserNS() {
+		blocks = max(blocks, int64(disk.Bfree)-ext4Withheld)
+	}
+	return blocks * disk.Bsize
 }
 
 // Room returns the free space and the size of the directory's file system, in bytes.
@@ -58,10 +97,11 @@ func (d Dir) Room() (free, size uint64, err error) {
 
 // checkFreeSpace fails if less than minFreeBytes bytes are free. It also returns the delay until the next check.
 func (d Dir) checkFreeSpace() (next time.Duration, err error) {
-	free, _, err := d.Room()
-	if err != nil {
-		return minPollInterval, err
+	var disk syscall.Statfs_t
+	if err := syscall.Statfs(string(d), &disk); err != nil {
+		return minPollInterval, fmt.Errorf("the data directory %s: %w", d, err)
 	}
+	free := uint64(writable(&disk))
 	if free < minFreeBytes {
 		return minPollInterval, fmt.Errorf(
 			"the data directory cannot be written to: the disk of %s has %d MiB left and %d are needed (%w): free some "+
@@ -93,7 +133,7 @@ func (d Dir) Missing() (bytes, inodes int64) {
 	}
 	var reserve syscall.Stat_t
 	_ = syscall.Stat(d.path(reserveName), &reserve) // a missing reserve has no blocks
-	bytes = max(reserveBytes-reserve.Blocks*512, 0) + minFreeBytes - int64(disk.Bavail)*disk.Bsize
+	bytes = max(reserveBytes-reserve.Blocks*512, 0) + minFreeBytes - writable(&disk)
 	if disk.Files > 0 { // some file systems do not count inodes
 		inodes = minFreeInodes - int64(min(disk.Ffree, minFreeInodes))
 	}

@@ -93,6 +93,14 @@ func choose(all []usage, missing, size amount) (victims []victim) {
 	return nil
 }
 
+// largest returns the most bytes and the most inodes that any pod uses.
+func largest(all []usage) (most amount) {
+	for _, u := range all {
+		most = amount{max(most.bytes, u.total.bytes), max(most.inodes, u.total.inodes)}
+	}
+	return most
+}
+
 // controllerOf returns the UID of a pod's controller, or else the pod's own.
 func controllerOf(pod *corev1.Pod) types.UID {
 	if controller := metav1.GetControllerOfNoCopy(pod); controller != nil {

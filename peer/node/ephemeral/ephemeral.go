@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -40,13 +41,15 @@ type Evictor struct {
 	LogDir, CgroupRoot string
 	// Fail is the method of the running agent; nil before the peer has started.
 	Fail func(types.UID, plan.End) bool
-	Log  *slog.Logger
+	// PauseFiller pauses the pods whose claim or host path has filled the disk with more than so much, and reports whether any pod is paused.
+	PauseFiller func(ctx context.Context, bytes, inodes int64) bool
+	Log         *slog.Logger
 
 	mu sync.Mutex
 }
 
-// Relieve evicts pods until the disk has the space and the inodes that the peer needs. It does nothing if the disk has them, or if all ephemeral
-// storage together would not be enough.
+// Relieve evicts pods until the disk has the space and the inodes that the peer needs. If a claim or host path is the cause, or if all ephemeral
+// storage together would not be enough, it releases the peer's headroom instead.
 func (e *Evictor) Relieve(ctx context.Context) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -62,8 +65,14 @@ func (e *Evictor) Relieve(ctx context.Context) {
 			e.Log.Error("the disk is full, and the pods' files cannot be measured", "error", err)
 			return
 		}
-		victims := choose(e.measure(tree, evicted), missing, amount{disk.Size, disk.Inodes})
-		if len(victims) == 0 {
+		all := e.measure(tree, evicted)
+		victims, most := choose(all, missing, amount{disk.Size, disk.Inodes}), largest(all)
+		blamed := slices.ContainsFunc(victims, func(v victim) bool { return v.blamed })
+		paused := !blamed && e.PauseFiller(ctx, most.bytes, most.inodes)
+		if (paused || len(victims) == 0) && missing.bytes > 0 && e.DataDir.ReleaseHeadroom() {
+			e.Log.Warn("the disk is full, and the peer now uses the space that it has kept aside")
+			victims = nil
+		} else if len(victims) == 0 {
 			return
 		}
 		for _, v := range victims {
@@ -117,7 +126,8 @@ func (e *Evictor) deletedFiles(pod *corev1.Pod) amount {
 		return amount{} // evict reports the error
 	}
 	pids, _ := cgroups.Processes() // a pod without cgroups has no processes
-	return measureDeleted(pids, string(e.DataDir))
+	sum, _ := measureDeleted(pids, string(e.DataDir))
+	return sum
 }
 
 // evict kills a pod and deletes its ephemeral storage. The pod keeps its logs unless they are what must be freed.

@@ -1,6 +1,7 @@
 package ephemeral
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -58,7 +59,8 @@ func newHost(t *testing.T) host {
 	h := host{t: t, failed: map[types.UID]plan.End{}}
 	h.Evictor = &Evictor{
 		DataDir: datadir.Dir(link), CgroupRoot: "/shoal-test-without-processes", Log: slog.New(slog.DiscardHandler),
-		Fail: func(uid types.UID, end plan.End) bool { h.failed[uid] = end; return true },
+		Fail:        func(uid types.UID, end plan.End) bool { h.failed[uid] = end; return true },
+		PauseFiller: func(context.Context, int64, int64) bool { return false },
 	}
 	must(t, h.DataDir.Reserve())
 	for _, name := range []string{"filler", "other"} {
@@ -151,10 +153,42 @@ func TestRelieveNeverDeletesAClaim(t *testing.T) {
 	h.wantRelief("MiB")
 }
 
+// The neighbour's emptyDir would free enough. The reserve is gone, as after the peer has stopped for a full disk.
+func TestFilledClaimCostsTheHeadroomAndNoNeighbour(t *testing.T) {
+	h := newHost(t)
+	must(t, errors.Join(h.DataDir.ReleaseReserve(), h.DataDir.KeepHeadroom(2<<30, 64<<20)))
+	h.write(others+"-cache", make([]byte, 50<<20))
+	neighbour := newPod("other")
+	neighbour.Spec.Containers = []corev1.Container{{Resources: corev1.ResourceRequirements{
+		Requests: corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("45Mi")},
+	}}}
+	checkpoint, err := json.Marshal(map[string]any{"Pod": neighbour})
+	must(t, err)
+	h.write("node/pods/other/pod.json", checkpoint)
+	h.fill(claim + "/big")
+	h.PauseFiller = func(context.Context, int64, int64) bool {
+		_, err := os.Stat(h.DataDir.Headroom())
+		must(t, err) // a writer that still runs would take its space
+		return true
+	}
+	if h.DataDir.Make() == nil {
+		t.Fatal("the disk is not full")
+	}
+	h.Relieve(t.Context())
+	must(t, h.DataDir.Make())
+	if len(h.failed) > 0 {
+		t.Errorf("a claim fills the disk, and the evictions are %+v", h.failed)
+	}
+	h.wantKept(claim+"/row", others)
+}
+
 func TestDeletedFilesAreMeasured(t *testing.T) {
 	h := newHost(t)
 	h.fill(emptyDir + "/big")
-	measure := func() int64 { return measureDeleted(map[int]bool{os.Getpid(): true}, string(h.DataDir)).bytes }
+	measure := func() int64 {
+		bytes, _ := DeletedFiles(map[int]bool{os.Getpid(): true}, string(h.DataDir))
+		return bytes
+	}
 	before := measure()
 	must(t, os.Remove(h.path(emptyDir+"/big")))
 	if grown := measure() - before; grown < 90<<20 {

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -146,11 +147,17 @@ func (t tree) clear(dirs ...string) (failed error) {
 	return failed
 }
 
+// DeletedFiles returns the size of the deleted files on the disk of dir that the processes keep open, and the processes that do.
+func DeletedFiles(pids map[int]bool, dir string) (bytes int64, holders []int) {
+	sum, holders := measureDeleted(pids, dir)
+	return sum.bytes, holders
+}
+
 // measureDeleted sums the deleted files on the disk of dir that the processes keep open. No directory shows them.
-func measureDeleted(pids map[int]bool, dir string) (sum amount) {
+func measureDeleted(pids map[int]bool, dir string) (sum amount, holders []int) {
 	var disk syscall.Statfs_t
 	if syscall.Statfs(dir, &disk) != nil {
-		return sum
+		return sum, nil
 	}
 	seen := map[[2]uint64]bool{}
 	for pid := range pids {
@@ -163,11 +170,15 @@ func measureDeleted(pids map[int]bool, dir string) (sum amount) {
 				continue
 			}
 			// An overlay has a device number of its own, but reports the size of the disk with its upper directory.
-			if file := [2]uint64{stat.Dev, stat.Ino}; stat.Nlink == 0 && on.Blocks == disk.Blocks && !seen[file] {
+			if stat.Nlink != 0 || on.Blocks != disk.Blocks {
+				continue
+			}
+			holders = append(holders, pid)
+			if file := [2]uint64{stat.Dev, stat.Ino}; !seen[file] {
 				seen[file] = true
 				sum = sum.plus(amount{stat.Blocks * blockSize, 1})
 			}
 		}
 	}
-	return sum
+	return sum, slices.Compact(holders)
 }

@@ -46,6 +46,7 @@ type model struct {
 	unreachable bool // the cluster's objects cannot be read
 	scans       int  // calls of Needed
 	fewInodes   func() bool
+	paused      []string // namespaces
 	registry    modelRegistry
 	logs        files
 	history     files
@@ -71,8 +72,9 @@ func newModel(t *testing.T, size int64, thresholds diskspace.ImageThresholds) *m
 func (m *model) restart(thresholds diskspace.ImageThresholds) {
 	m.owner = New(Config{
 		Disks: func() ([]Disk, error) { return []Disk{m.disk()}, nil }, Thresholds: thresholds, Now: func() time.Time { return m.now },
-		Event: func(_, reason, _ string) { m.events = append(m.events, reason) }, Log: slog.New(slog.DiscardHandler),
-	}, Stores{Images: m, Logs: &m.logs, KeptVolumes: func(context.Context) bool { return len(m.kept.all) > 0 }})
+		Paused: func() []string { return m.paused },
+		Event:  func(_, reason, _ string) { m.events = append(m.events, reason) }, Log: slog.New(slog.DiscardHandler),
+	}, Stores{Images: m, Logs: &m.logs, KeptVolumes: m.keptVolumes})
 	m.owner.Attach(&m.registry, &m.history)
 	m.decide = m.owner
 }
@@ -144,11 +146,19 @@ func (m *model) Remove(_ context.Context, ids []string) ([]string, error) {
 	return ids, nil
 }
 
-// round lets time pass and runs a round. Disk pressure deletes the kept volumes before the next one, as package reclaim does.
+// keptVolumes has all kept data as one volume.
+func (m *model) keptVolumes(context.Context) []KeptVolume {
+	if m.kept.bytes == 0 {
+		return nil
+	}
+	return []KeptVolume{{Name: "pvc-1", Namespace: "shop", Bytes: m.kept.bytes}}
+}
+
+// round lets time pass and runs a round. The kept volumes that the node needs are deleted before the next one, as package reclaim does.
 func (m *model) round(after time.Duration) (evict bool) {
 	m.now = m.now.Add(after)
 	m.hidden = 0
-	if m.decide.Pressure() && !m.unreachable {
+	if len(m.owner.NeededVolumes()) > 0 && !m.unreachable {
 		m.kept.Shrink(m.kept.bytes)
 	}
 	evict, err := m.decide.Round(m.t.Context())

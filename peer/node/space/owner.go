@@ -2,9 +2,9 @@
 //
 //  1. It removes what can be fetched again.
 //  2. It warns.
-//  3. It refuses new writes.
+//  3. It refuses new writes. By then package growth has paused the pods whose claim or host path fills the disk.
 //  4. It removes the other unused images, and then trims archived logs and history by what is missing.
-//  5. It reports disk pressure, which ends the wait of kept volumes.
+//  5. It reports disk pressure, and asks for the deletion of kept volumes if that ends the pressure or a pause.
 //  6. It lets the node evict pods.
 //
 // The package does no I/O of its own, and takes the time from its Config. So a test runs it against a model of a disk for years.
@@ -52,8 +52,9 @@ type Disk struct {
 	Path string
 	diskspace.Usage
 	Marks diskspace.Marks
-	// FewInodes is set below the eviction threshold for inodes.
-	FewInodes bool
+	// FewInodes is set below the eviction threshold for inodes, and MissingInodes is by how many.
+	FewInodes     bool
+	MissingInodes int64
 	// The disk has the data directory, the images, the log archive.
 	Data, Images, Logs bool
 }
@@ -75,8 +76,8 @@ type Stores struct {
 	Images        Images
 	Registry      Registry
 	Logs, History Trimmer
-	// KeptVolumes reports whether disk pressure would delete a volume of this node.
-	KeptVolumes func(ctx context.Context) bool
+	// KeptVolumes lists those on the data directory's disk, oldest first.
+	KeptVolumes func(ctx context.Context) []KeptVolume
 }
 
 // Config of an Owner.
@@ -84,6 +85,8 @@ type Config struct {
 	// Disks measures now. It must be cheap, because each large write calls it repeatedly.
 	Disks      func() ([]Disk, error)
 	Thresholds diskspace.ImageThresholds
+	// Paused returns the namespaces of the pods that wait until the data directory's disk has its mark Resume free; optional.
+	Paused func() []string
 	// Event records an event about the node.
 	Event func(eventType, reason, message string)
 	Now   func() time.Time
@@ -94,17 +97,18 @@ type Config struct {
 type Owner struct {
 	cfg      Config
 	pressure atomic.Bool
-	inodes   atomic.Bool  // see FewInodes
-	cached   atomic.Int64 // bytes of unused, pulled images at the last listing
+	inodes   atomic.Bool              // see FewInodes
+	cached   atomic.Int64             // bytes of unused, pulled images at the last listing
+	needed   atomic.Pointer[[]string] // see NeededVolumes
 
 	// mu is held while anything is deleted, so that concurrent writers do not each free space for the same shortage.
-	mu           sync.Mutex
-	stores       Stores
-	images       map[string]*imageState // by ID
-	low          map[uint64]bool        // by device: the disk was below its Alert mark in the last round
-	refused      refusal
-	registryRun  time.Time
-	pressedSince time.Time
+	mu          sync.Mutex
+	stores      Stores
+	images      map[string]*imageState // by ID
+	low         map[uint64]bool        // by device: the disk was below its Alert mark in the last round
+	refused     refusal
+	registryRun time.Time
+	neededSince time.Time
 
 	budgetMu   sync.Mutex
 	overBudget map[string]*excess // by reason
@@ -151,9 +155,11 @@ func (o *Owner) Round(ctx context.Context) (evict bool, err error) {
 		return false, err
 	}
 	var pressure, urgent bool
+	var needed []string
 	for _, disk := range disks {
 		p := o.newPass(disk)
 		p.tend(ctx)
+		needed = append(needed, p.neededVolumes(ctx)...)
 		if p.pressed() {
 			pressure = true
 			o.inodes.Store(p.free() >= p.Marks.Evict)
@@ -161,14 +167,13 @@ func (o *Owner) Round(ctx context.Context) (evict bool, err error) {
 		}
 	}
 	now := o.cfg.Now()
-	if !o.pressure.Swap(pressure) {
-		o.pressedSince = now
+	if len(o.NeededVolumes()) == 0 {
+		o.neededSince = now
 	}
-	if !pressure {
-		return false, nil
-	}
-	waits := !urgent && now.Sub(o.pressedSince) < keptVolumeWait && o.stores.KeptVolumes != nil && o.stores.KeptVolumes(ctx)
-	return !waits, nil
+	o.needed.Store(&needed)
+	o.pressure.Store(pressure)
+	waits := !urgent && len(needed) > 0 && now.Sub(o.neededSince) < keptVolumeWait
+	return pressure && !waits, nil
 }
 
 // Reserves implements diskspace.Owner.

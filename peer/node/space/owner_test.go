@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -213,14 +214,49 @@ func TestExplicitThresholds(t *testing.T) {
 func TestEvictionsWaitForKeptVolumesOnlyBriefly(t *testing.T) {
 	m := stocked(t, diskspace.ImageThresholds{})
 	m.unreachable = true // so the kept volume stays
+	m.kept.add(m.now, 10*gib)
 	m.leaveFree(5 * gib)
 	if m.round(tick) || !m.owner.Pressure() || m.round(keptVolumeWait-time.Second) || !m.round(time.Second) {
 		t.Error("the eviction does not come after the wait")
 	}
 	m = stocked(t, diskspace.ImageThresholds{})
+	m.kept.add(m.now, 20*gib)
 	m.leaveFree(gib)
 	if !m.round(tick) {
 		t.Error("the eviction waits although the disk is about to be full")
+	}
+}
+
+func TestKeptVolumesAreDeletedOnlyIfThatEndsTheShortage(t *testing.T) {
+	for name, test := range map[string]struct {
+		free, kept int64
+		paused     []string
+		deleted    bool
+	}{
+		"pressure that it ends":             {free: 14 * gib, kept: 2 * gib, deleted: true},
+		"pressure that stays":               {free: 14 * gib, kept: 4 << 10},
+		"no shortage":                       {free: 16 * gib, kept: 10 * gib},
+		"a paused pod of its namespace":     {free: 16 * gib, kept: 3 * gib, paused: []string{"shop"}, deleted: true},
+		"a pod that would stay paused":      {free: 16 * gib, kept: gib, paused: []string{"shop"}},
+		"a paused pod of another namespace": {free: 16 * gib, kept: 10 * gib, paused: []string{"blog"}},
+	} {
+		m := newModel(t, 100*gib, diskspace.ImageThresholds{})
+		m.paused = test.paused
+		m.kept.add(m.now, test.kept)
+		m.leaveFree(test.free)
+		m.round(tick)
+		if m.round(tick); (m.kept.lost > 0) != test.deleted {
+			t.Errorf("%s: %d bytes of kept volumes are deleted", name, m.kept.lost)
+		}
+	}
+}
+
+func TestNoKeptVolumeIsDeletedInVain(t *testing.T) {
+	kept := []KeptVolume{{Name: "tiny", Bytes: 1, Inodes: 90}, {Name: "old", Bytes: 50, Inodes: 1}, {Name: "new", Bytes: 50, Inodes: 1}}
+	for missing, want := range map[[2]int64]string{{40, 0}: "old", {60, 0}: "new old", {102, 0}: "", {-5, 80}: "tiny", {0, 100}: ""} {
+		if got := strings.Join(enough(kept, missing[0], missing[1]), " "); got != want {
+			t.Errorf("for %v bytes and inodes, %q are deleted; want %q", missing, got, want)
+		}
 	}
 }
 

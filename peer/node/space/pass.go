@@ -50,6 +50,9 @@ func (p *pass) tend(ctx context.Context) {
 	if p.Images {
 		p.collectImages(ctx)
 	}
+	if p.Images && p.paused() && !o.cfg.Thresholds.Disabled() {
+		p.removeCached(ctx, p.Marks.Resume, 0, shortRecheck)
+	}
 	aboutToLoseData := p.free() < p.Marks.Trim && !o.Pressure()
 	if aboutToLoseData || p.free() < p.Marks.Refuse && o.cfg.Now().Sub(o.registryRun) >= registryPause {
 		p.collectRegistry(ctx)

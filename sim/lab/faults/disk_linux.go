@@ -76,8 +76,14 @@ func mountNew(dir, image string, size int64) error {
 	return os.Remove(filepath.Join(dir, "lost+found")) // or a peer would take it for a store
 }
 
-// FillDisk writes until nothing more fits on the peer's disk.
-func FillDisk(peer *lab.Peer) error { return fill(ballast(peer)) }
+// FillDisk writes until nothing more fits on the peer's disk. Like a process that keeps writing, it also takes the headroom that the peer gives up.
+func FillDisk(peer *lab.Peer) error {
+	if err := fill(ballast(peer)); err != nil {
+		return err
+	}
+	datadir.Dir(peer.Dir).ReleaseHeadroom()
+	return fill(ballast(peer))
+}
 
 // FreeDisk undoes FillDisk.
 func FreeDisk(peer *lab.Peer) error { return os.Remove(ballast(peer)) }
