@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/rules/deadlines"
+	"shoal/internal/rules/exits"
 )
 
 // Policy says what happens to a pod on an unreachable node. The values are stored in pod checkpoints.
@@ -39,10 +40,11 @@ func MayBeSingleton(pod *corev1.Pod) bool {
 }
 
 // IsReplica reports whether a pod's controller replaces it without loss as soon as it is deleted. Only such a pod gains from an early eviction: a
-// Job would lose its work and one retry, a bare pod would be gone, and what other controllers do is unknown.
+// Job would lose its work and one retry, a bare pod or one that runs once would be gone, and what other controllers do is unknown.
 func IsReplica(pod metav1.Object) bool {
 	owner := metav1.GetControllerOfNoCopy(pod)
-	return owner != nil && (owner.Kind == "ReplicaSet" || owner.Kind == "StatefulSet" || owner.Kind == "ReplicationController")
+	return owner != nil && (owner.Kind == "ReplicaSet" || owner.Kind == "StatefulSet" || owner.Kind == "ReplicationController") &&
+		!exits.RunsOnce(pod)
 }
 
 func inStatefulSet(pod *corev1.Pod) bool {

@@ -35,3 +35,9 @@ func Features() []Feature { return slices.Clone(features) }
 func Setting(name string, needs Level) Feature {
 	return Feature{Name: name, Needs: needs, Page: "settings.md", Otherwise: "older peers ignore the setting"}
 }
+
+// FinalExits keeps a service that has exited for good from running again when its pod leaves its node.
+var FinalExits = declare(Feature{
+	Name: "final exits", Needs: V08, Page: "compose-reference.md#services-that-exit",
+	Otherwise: "a service that has exited may run again after a reboot, a drain or the loss of its node",
+})

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/exits"
 )
 
 const (
@@ -48,12 +49,15 @@ func PodProblem(pod *corev1.Pod) (problem Problem, found bool) {
 				continue
 			}
 			if end := c.State.Terminated; annotations.Exited(pod, c) &&
-				(end.ExitCode != 0 || pod.Annotations[annotations.OnExit] == annotations.ExitStops) {
+				(end.ExitCode != 0 || pod.Annotations[annotations.OnExit] == annotations.ExitStops || exits.WasInterrupted(pod)) {
 				cause := fmt.Sprintf("container %s of pod %s exited with code %d and is not restarted%s",
 					c.Name, pod.Name, end.ExitCode, detail(lastLine(end.Message)))
+				if exits.WasInterrupted(pod) {
+					cause = fmt.Sprintf("container %s of pod %s was interrupted and is not restarted", c.Name, pod.Name)
+				}
 				return Problem{Pod: pod.Name, Container: c.Name, Fatal: true, Cause: cause}, true
 			}
-			if n, last := exits(c); n >= MaxExits {
+			if n, last := countExits(c); n >= MaxExits {
 				cause := fmt.Sprintf("container %s of pod %s exited %d times, last with code %d (%s)%s",
 					c.Name, pod.Name, n, last.ExitCode, cmp.Or(last.Reason, "Error"), detail(lastLine(last.Message)))
 				return Problem{Pod: pod.Name, Container: c.Name, Fatal: true, Cause: cause}, true
@@ -67,8 +71,8 @@ func PodProblem(pod *corev1.Pod) (problem Problem, found bool) {
 	return problem, found
 }
 
-// exits counts a container's exits. A running container counts none: it may be the attempt that succeeds. Nor does a lost one.
-func exits(c *corev1.ContainerStatus) (int32, *corev1.ContainerStateTerminated) {
+// countExits counts a container's exits. A running container counts none: it may be the attempt that succeeds. Nor does a lost one.
+func countExits(c *corev1.ContainerStatus) (int32, *corev1.ContainerStateTerminated) {
 	last := c.State.Terminated
 	if c.State.Waiting != nil {
 		last = c.LastTerminationState.Terminated
