@@ -2,10 +2,12 @@ package plan
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/filleddisk"
 )
 
@@ -14,7 +16,7 @@ var owned = map[corev1.PodConditionType]bool{
 	corev1.PodScheduled: true, corev1.PodReady: true, corev1.PodInitialized: true,
 	corev1.ContainersReady: true, corev1.PodReadyToStartContainers: true,
 	corev1.PodResizePending: true, corev1.PodResizeInProgress: true, corev1.AllContainersRestarting: true,
-	filleddisk.Condition: true,
+	filleddisk.Condition: true, exits.Condition: true,
 }
 
 // conditions returns the pod's foreign conditions, followed by the node's own. lastTransitionTime changes only with the status.
@@ -38,7 +40,7 @@ func (p *planner) conditions(s, old *corev1.PodStatus) []corev1.PodCondition {
 	}
 	own := []corev1.PodCondition{p.readyToStart(), p.initialized(s), ready, containersReady,
 		{Type: corev1.PodScheduled, Status: corev1.ConditionTrue}}
-	own = append(own, p.restartAllCondition()...)
+	own = slices.Concat(own, p.restartAllCondition(), p.exitCondition())
 	if disrupted {
 		own = append(own, corev1.PodCondition{
 			Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet, Message: why,

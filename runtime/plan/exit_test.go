@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/exits"
 	"shoal/runtime/engine"
 )
 
@@ -21,10 +22,10 @@ func TestOnExit(t *testing.T) {
 	}
 	reboot := func(_ *corev1.Pod, state *PodState) { state.Sandbox.CreatedAt = start.Add(time.Minute) }
 	for name, c := range map[string]struct {
-		value, onCrash  string
-		code            int
-		before          func(*corev1.Pod, *PodState)
-		restarts, ready bool
+		value, onCrash        string
+		code                  int
+		before                func(*corev1.Pod, *PodState)
+		restarts, ready, ends bool
 	}{
 		"an import completes":   {value: annotations.ExitCompletes, ready: true},
 		"a server stops":        {value: annotations.ExitStops},
@@ -32,7 +33,8 @@ func TestOnExit(t *testing.T) {
 		"exit 0 after a fence":  {value: annotations.ExitCompletes, before: fence, restarts: true},
 		"exit 0 in a reboot":    {value: annotations.ExitCompletes, before: reboot, restarts: true},
 		"a final crash":         {value: annotations.ExitCompletes, onCrash: annotations.ExitStops, code: 1},
-		"a kill in a reboot":    {value: annotations.ExitCompletes, onCrash: annotations.ExitStops, code: 137, before: reboot, restarts: true},
+		"a kill in a reboot":    {value: annotations.ExitCompletes, onCrash: annotations.ExitStops, code: 137, before: reboot, ends: true},
+		"a fence of one run":    {value: annotations.ExitCompletes, onCrash: annotations.ExitStops, before: fence},
 		"a pod from a manifest": {restarts: true},
 	} {
 		pod := &corev1.Pod{Spec: corev1.PodSpec{
@@ -53,7 +55,8 @@ func TestOnExit(t *testing.T) {
 		exited.FinishedAt = start.Add(time.Second)
 		d := Plan(pod, state, start.Add(time.Hour))
 		restarts := slices.ContainsFunc(d.Actions, func(a Action) bool { return a.Verb == StartContainer })
-		if restarts != c.restarts || IsReady(&d.Status) != c.ready || d.Status.Phase != corev1.PodRunning {
+		if restarts != c.restarts || IsReady(&d.Status) != c.ready || Terminal(d.Status.Phase) != c.ends ||
+			(exits.Reason(&d.Status) == "") != c.restarts {
 			t.Errorf("%s: restarts %t, ready %t, phase %s", name, restarts, IsReady(&d.Status), d.Status.Phase)
 		}
 	}

@@ -24,6 +24,7 @@ func Plan(pod *corev1.Pod, state PodState, now time.Time) Decision {
 	p.rec.BackoffNoted = cloneMap(state.Record.BackoffNoted)
 
 	refused := p.rejected()
+	p.checkLaunch()
 	p.checkDeadline()
 	switch {
 	case p.planFreeze():
@@ -76,7 +77,8 @@ func (p *planner) checkDeadline() {
 
 // shouldTerminate reports whether the pod's containers must stop for good.
 func (p *planner) shouldTerminate() bool {
-	return p.pod.DeletionTimestamp != nil || p.state.Removed || p.rec.End != nil || Terminal(p.rec.Status.Phase) || Terminal(p.pod.Status.Phase)
+	return p.pod.DeletionTimestamp != nil || p.state.Removed || p.rec.End != nil || Terminal(p.rec.Status.Phase) || Terminal(p.pod.Status.Phase) ||
+		p.outlivedSandbox()
 }
 
 // prepare creates what all containers need. The sandbox and then its network, the volumes, and the images are prepared concurrently.
@@ -194,6 +196,9 @@ func (p *planner) regularRan() bool {
 // syncContainer plans one container, and reports whether it has exited for good.
 func (p *planner) syncContainer(c *corev1.Container, restart func(*corev1.Pod, *corev1.Container, int) bool) (finished bool) {
 	cur := p.latest[c.Name]
+	if p.staysExited(c, cur) {
+		return false // the pod does not finish, or its workload would replace it
+	}
 	if cur == nil {
 		if code, lost := p.goneExit(c.Name); lost && !restart(p.pod, c, code) {
 			return true
@@ -206,7 +211,6 @@ func (p *planner) syncContainer(c *corev1.Container, restart func(*corev1.Pod, *
 		p.start(c, cur.Attempt, time.Time{})
 	case cur.Status == engine.StatusRunning:
 		p.syncRunning(c, cur)
-	case p.staysExited(c, cur): // the pod does not finish, or its workload would replace it
 	case !restart(p.pod, c, cur.ExitCode) && !p.mustRestart(c) && !p.predatesRestartAll(cur):
 		return true
 	default:

@@ -103,6 +103,8 @@ type Record struct {
 	From map[string]int `json:",omitempty"`
 	// Stopped is, by container name, the ID of the last container that this node stopped. Only pods with annotations.OnExit have it.
 	Stopped map[string]string `json:",omitempty"`
+	// Launched is set only in the exit log, before a container starts; see LogsLaunch.
+	Launched bool `json:",omitempty"`
 	// Fencing is the pod's classification. It is set once the pod's volumes are prepared and nothing blocks its start.
 	Fencing fencing.Policy `json:",omitempty"`
 	// Freezable is true once the pod is known to have no external volume; see fencing.Freezable.

@@ -50,6 +50,7 @@ func (p *planner) terminate() {
 	case p.pod.DeletionTimestamp == nil:
 	case p.state.Deleted:
 		p.out.Done = true
+	case p.awaitsTombstone():
 	default:
 		p.try(Action{Key: Key{Verb: DeletePod}})
 	}

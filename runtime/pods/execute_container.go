@@ -57,6 +57,9 @@ func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, action pla
 		}
 	}
 	w.expectPort(pod, c, state.ID)
+	if plan.LogsLaunch(pod, c.Name) {
+		w.logLaunch()
+	}
 	state, err = a.cfg.Engine.Start(ctx, state.ID)
 	if err != nil {
 		failed := w.startFailed(ctx, pod, c.Name, plan.ReasonRunError, err)

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/internal/atomicfile"
+	"shoal/internal/rules/annotations"
 	"shoal/runtime/plan"
 )
 
@@ -126,6 +127,18 @@ func (w *worker) logExits() {
 	})
 }
 
+// logLaunch returns when it is durable that a container of the pod may have started.
+func (w *worker) logLaunch() {
+	w.awaitExitLog()
+	w.mu.Lock()
+	pod, entry := w.pod, exitEntry{UID: w.uid, Record: w.state.Record}
+	w.mu.Unlock()
+	entry.Record.Launched = true
+	if err := w.host.exits.add(entry); err != nil {
+		w.host.log.Error("cannot log a container's start; it may run again after a power cut", "pod", plan.PodText(pod), "error", err)
+	}
+}
+
 // awaitExitLog must precede the report of a status, so that no exit is known in the cluster before it is durable on the node.
 func (w *worker) awaitExitLog() {
 	w.mu.Lock()
@@ -139,7 +152,7 @@ func (w *worker) awaitExitLog() {
 // mayFinish reports whether the pod has a container that is not restarted after every exit.
 func mayFinish(pod *corev1.Pod) bool {
 	policy := pod.Spec.RestartPolicy
-	return policy == corev1.RestartPolicyNever || policy == corev1.RestartPolicyOnFailure ||
+	return policy == corev1.RestartPolicyNever || policy == corev1.RestartPolicyOnFailure || pod.Annotations[annotations.OnExit] != "" ||
 		slices.ContainsFunc(pod.Spec.Containers, func(c corev1.Container) bool { return c.RestartPolicy != nil })
 }
 

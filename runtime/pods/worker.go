@@ -127,6 +127,7 @@ func (w *worker) active() bool { return w.state.Active() }
 func (w *worker) restore(r plan.Record) {
 	w.update(func(s *plan.PodState) {
 		if knowsExits(&r.Status, &s.Record.Status) {
+			r.Launched = r.Launched || s.Record.Launched
 			s.Record = r
 		}
 	})
