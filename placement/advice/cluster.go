@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/guest"
 	"shoal/placement"
 )
@@ -54,6 +55,7 @@ func (t trial) move() (Help, bool) {
 		for _, other := range n.Pods() {
 			owner := metav1.GetControllerOfNoCopy(other.Object)
 			if owner != nil && (owner.Kind == placement.KindReplicaSet || owner.Kind == placement.KindStatefulSet) && !n.Lost() &&
+				!exits.RunsOnce(other.Object) &&
 				n.Allocatable.MilliCPU-n.Requested.MilliCPU+other.Requests.MilliCPU >= wants.MilliCPU &&
 				n.Allocatable.Memory-n.Requested.Memory+other.Requests.Memory >= wants.Memory {
 				others = append(others, other)

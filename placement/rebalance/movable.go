@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	corev1helpers "k8s.io/component-helpers/scheduling/corev1"
 
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/onewriter"
 	"shoal/placement"
 	planner "shoal/placement/workload"
@@ -31,6 +32,8 @@ func (s *search) movable(w workload, p *placement.Pod) bool {
 	case !known || node.Lost() || node.Ready() != corev1.ConditionTrue || !placement.Active(pod): // package repair handles these
 		return false
 	case pod.Annotations[SafeToEvict] == "false" || corev1helpers.PodPriority(pod) >= critical:
+		return false
+	case exits.Protected(pod): // it would get no successor
 		return false
 	case template.NodeName != "" || s.gated(w, pod) || placement.OtherScheduler(pod) != "" || pod.Spec.SchedulingGroup != nil:
 		return false // this scheduler would not place the successor immediately

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/fencing"
 	"shoal/internal/rules/nodehealth"
 	"shoal/placement"
@@ -87,6 +88,9 @@ func (e *evictor) visit(n *placement.Node) {
 		if e.full() {
 			return
 		}
+		if lost && exits.IsFinal(pod.Object) && e.leavesToWorkload(pod.Object) {
+			continue
+		}
 		at, leaves, movable := e.evictionAt(n, pod.Object, taints, lost)
 		switch {
 		case !movable || braked:
@@ -153,7 +157,7 @@ func noExecute(node *corev1.Node) []corev1.Taint {
 func (e *evictor) evictionAt(n *placement.Node, pod *corev1.Pod, taints []corev1.Taint, lost bool) (at time.Time, leaves, movable bool) {
 	o := &e.options
 	long := max(o.LongToleration, o.EvictAfter)
-	if nodehealth.StateOf(n.Object) != "" {
+	if nodehealth.StateOf(n.Object) != "" || mayRepeatWork(e.view, pod) {
 		long = unlimited
 	}
 	late, leaves := e.leavesAt(n, pod, long, taints, lost)
@@ -287,6 +291,10 @@ func (e *evictor) delete(pod *corev1.Pod, force bool, reason, message string) {
 			Message: "Marking for deletion Pod " + pod.Namespace + "/" + pod.Name,
 		}}
 	}
+	if force && e.leavesToWorkload(pod) {
+		e.interrupt(pod, change.Disruption, change.Events)
+		return
+	}
 	if force {
 		change.GracePeriodSeconds = new(int64(0))
 		e.giveUp(pod)
@@ -361,7 +369,7 @@ func (e *evictor) pardon() {
 }
 
 func (e *evictor) remove(pod *corev1.Pod) {
-	if !e.full() {
+	if !e.full() && !e.leavesToWorkload(pod) {
 		e.giveUp(pod)
 		e.Add(placement.Change{Verb: placement.Delete, Object: pod, UID: pod.UID, GracePeriodSeconds: new(int64(0))})
 	}

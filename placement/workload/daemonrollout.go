@@ -8,6 +8,7 @@ import (
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/rules/exits"
 	"shoal/placement"
 )
 
@@ -171,7 +172,7 @@ func (d *daemonSet) count(s *appsv1.DaemonSetStatus, n *daemonNode) {
 	})
 	switch {
 	case !n.shouldRun:
-		if len(there) > 0 {
+		if len(there) > 0 && !exits.IsTombstone(there[0]) {
 			s.NumberMisscheduled++
 		}
 	case len(there) > 0:

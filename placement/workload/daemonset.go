@@ -17,6 +17,7 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/filleddisk"
 	"shoal/internal/rules/guest"
 	"shoal/placement"
@@ -51,6 +52,7 @@ type daemonSet struct {
 	strays  []*corev1.Pod // pods for deleted nodes, or for no node
 	desired int
 	waiting int
+	buried  int             // tombstones that this plan creates
 	failure string          // why pods cannot be created, or ""
 	live    map[string]bool // template hashes of the existing pods
 	deleted map[*corev1.Pod]bool
@@ -89,10 +91,11 @@ func PlanDaemonSet(v *placement.View, set *appsv1.DaemonSet, now time.Time) plac
 	for i := range d.nodes {
 		names = append(names, d.settle(&d.nodes[i])...)
 	}
+	d.spareTombstones()
 	for _, pod := range d.strays {
 		d.delete(pod)
 	}
-	if len(names)+len(d.deleted) == 0 && set.Spec.UpdateStrategy.Type == appsv1.RollingUpdateDaemonSetStrategyType {
+	if len(names)+len(d.deleted)+d.buried == 0 && set.Spec.UpdateStrategy.Type == appsv1.RollingUpdateDaemonSetStrategyType {
 		names = d.rollOver()
 	}
 	d.create(names)
@@ -144,10 +147,13 @@ func (d *daemonSet) findPods() {
 			continue
 		}
 		d.live[pod.Labels[appsv1.DefaultDaemonSetUniqueLabelKey]] = true
-		if placement.Finished(pod) && pod.DeletionTimestamp != nil {
+		if !change {
+			pod = d.buryFinal(pod)
+		}
+		if pod == nil || placement.Finished(pod) && pod.DeletionTimestamp != nil {
 			continue // about to disappear
 		}
-		if pod.Spec.NodeName == "" {
+		if pod.Spec.NodeName == "" && !exits.IsTombstone(pod) {
 			d.waiting++
 		}
 		name := targetNode(pod)
@@ -230,7 +236,7 @@ func (d *daemonSet) settle(n *daemonNode) []string {
 		return []string{n.name}
 	case !n.mayStay:
 		for _, pod := range n.pods {
-			d.delete(pod)
+			d.leave(pod)
 		}
 		return nil
 	}

@@ -42,7 +42,7 @@ func (j *job) manage() {
 		return
 	}
 	missing := int(want - j.active)
-	if j.replacesFailedOnly() {
+	if j.replacesFailedOnly() || j.isOneShot() {
 		missing -= int(j.stopping)
 	}
 	if missing <= 0 {

@@ -10,6 +10,7 @@ import (
 
 	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/evacuation"
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/filleddisk"
 	"shoal/placement"
 )
@@ -31,11 +32,16 @@ type replicas struct {
 	deleted     map[*placement.Pod]bool
 	evicted     []*corev1.Pod // because they filled a disk
 	delay       filleddisk.Delay
+	final       []*corev1.Pod // have exited for good, and make way for their tombstones
+	undecided   int           // terminating ones that may need a tombstone
 }
 
 // claimPods finds the owner's pods and adds adoptions and releases to the plan.
 func (r *replicas) claimPods(v *placement.View, plan *placement.Plan) {
 	for pod := range r.candidates(v) {
+		if r.sortOutFinal(v, plan, pod.Object) {
+			continue
+		}
 		if placement.Finished(pod.Object) {
 			if filleddisk.Of(pod.Object) != nil && metav1.IsControlledBy(pod.Object, r.object) {
 				r.evicted = append(r.evicted, pod.Object)
@@ -52,7 +58,7 @@ func (r *replicas) claimPods(v *placement.View, plan *placement.Plan) {
 			r.terminating++
 		default:
 			r.active = append(r.active, pod)
-			if pod.Object.Spec.NodeName == "" {
+			if pod.Object.Spec.NodeName == "" && !exits.IsTombstone(pod.Object) {
 				r.waiting++
 			}
 		}
@@ -66,7 +72,7 @@ func (r *replicas) scale(v *placement.View, plan *placement.Plan, related []*pla
 		return
 	}
 	r.surge = r.surging(plan, now)
-	diff := int(r.want) + r.surge - len(r.active)
+	diff := r.buryFinal(v, plan, int(r.want)+r.surge-len(r.active), now)
 	if diff > 0 {
 		r.delay = filleddisk.DelayOf(r.evicted, now)
 		plan.RecheckAt(r.delay.Until)
@@ -86,7 +92,7 @@ func (r *replicas) scale(v *placement.View, plan *placement.Plan, related []*pla
 // surging counts the pods that ask for a successor before they are evicted. When a request expires, the set shrinks again.
 func (r *replicas) surging(plan *placement.Plan, now time.Time) (count int) {
 	for _, pod := range r.active {
-		if until := evacuation.SurgesUntil(pod.Object); until.After(now) {
+		if until := evacuation.SurgesUntil(pod.Object); until.After(now) && !exits.Protected(pod.Object) {
 			count++
 			plan.RecheckAt(until)
 		}
@@ -112,7 +118,7 @@ func (r *replicas) create(v *placement.View, plan *placement.Plan, count int, no
 			Message: "Created pod: " + pod.Name, Component: r.component,
 		}}})
 	}
-	r.created = count
+	r.created += count
 }
 
 func (r *replicas) delete(plan *placement.Plan, count int, related []*placement.Pod, now time.Time) {
