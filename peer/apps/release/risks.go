@@ -135,7 +135,11 @@ func (b *batch) excuseUnready(ctx context.Context, d *draft, h record.History) e
 		item, found := b.inventory.Find(key)
 		return found && item.Written > good
 	}
-	var unchanged record.Inventory
+	failed, err := b.noteExits(ctx, d, good)
+	if err != nil {
+		return err
+	}
+	unchanged, _ := b.inventory.Split(failed)
 	for _, o := range d.Objects {
 		if key := manifest.KeyOf(o.Ref()); keepsRunning(o.Ref()) && !changed(key) && good > 0 {
 			item, _ := b.inventory.Find(key)

@@ -109,13 +109,20 @@ func (w writer) reapply(ctx context.Context, o manifest.Object) (record.Item, er
 			return record.Item{}, err
 		}
 	}
+	before, _ := w.owned.Find(manifest.KeyOf(o.Ref()))
+	staysExited := before.Exited && w.changed(before)
+	if staysExited {
+		if err := w.stopExited(ctx, o); err != nil {
+			return before, err
+		}
+	}
 	change, item, err := w.apply(ctx, o)
-	item.Digest = digest
+	item.Digest, item.Exited, item.Down = digest, false, before.Down && w.changed(before) && !change.Restarts
 	switch data := dataOf(o); {
 	case err != nil:
 	case change.Action == releaseapi.Create:
 		w.warn(warning.Surprise, "%s had been deleted, and the rollback created it again", o.Ref())
-	case change.Restarts && data != "":
+	case change.Restarts && data != "" && !staysExited:
 		w.warn(warning.Inherent, "%s runs its previous version again, on what the failed version left in %s", o.Ref(), data)
 	}
 	item.Written = w.revision

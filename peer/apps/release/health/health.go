@@ -13,7 +13,9 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/probing"
 	"shoal/internal/rules/rollout"
 	"shoal/peer/wire/releaseapi"
@@ -201,7 +203,7 @@ func (j *Judge) checkPods(w *workload, v *Verdict, now time.Time) (failure *rele
 		old := j.predates(pod.CreationTimestamp.Time)
 		switch {
 		case !found, problem.Fatal && w.job: // a Job has its own limit
-		case problem.Fatal && old && w.replaces:
+		case problem.Fatal && old && w.replaces && !staysExited(pod):
 			v.Restart = append(v.Restart, pod)
 		case problem.Fatal && !old, j.lasted("problem "+string(pod.UID), now) >= rollout.StartErrorGrace:
 			failure = &releaseapi.Failure{Workload: w.ref, Message: problem.Cause, Pod: problem.Pod, Container: problem.Container}
@@ -217,6 +219,11 @@ func (j *Judge) checkPods(w *workload, v *Verdict, now time.Time) (failure *rele
 		}
 	}
 	return failure, stable
+}
+
+// staysExited reports whether a pod is a Compose service's, and has exited for good. Whatever could repair it also changes its template.
+func staysExited(pod *corev1.Pod) bool {
+	return pod.Labels[composepod.ServiceLabel] != "" && annotations.HasExited(pod)
 }
 
 // blame adds what is wrong with the workload's newest unready pod. gated is set if that pod only waits for a dependency.
@@ -236,7 +243,7 @@ func blame(w workload, message string) (failure *releaseapi.Failure, gated bool)
 	if container != "" {
 		failure.Pod, failure.Container = pod.Name, container
 	}
-	return failure, len(pod.Spec.SchedulingGates) > 0
+	return failure, len(pod.Spec.SchedulingGates) > 0 && !exits.IsTombstone(pod)
 }
 
 // workloadKind is the start of "deployment/db".

@@ -31,6 +31,8 @@ type Item struct {
 	Retired bool `json:"retired,omitempty"`
 	// Down is set for an unchanged workload that was not ready when the revision was committed. The revision does not wait for it.
 	Down bool `json:"down,omitempty"`
+	// Exited is set for a changed Compose service whose good version had exited for good. A rollback leaves it stopped.
+	Exited bool `json:"exited,omitempty"`
 	// TTL is the ttlSecondsAfterFinished of a Job. Done is set once the Job was seen complete, so that the result outlasts the Job.
 	TTL  int64 `json:"ttl,omitempty"`
 	Done bool  `json:"done,omitempty"`
