@@ -10,6 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"shoal/consensus/store"
+	"shoal/internal/rules/exits"
 	"shoal/peer/diagnose"
 	"shoal/peer/diagnose/answer"
 	"shoal/peer/state/feed"
@@ -56,7 +57,7 @@ func (q *question) explanation() (any, error) {
 	}
 	switch {
 	case pod == nil || e.Fix.Kind == "PersistentVolumeClaim" || e.Fix.Kind == "StorageClass": // no node would help
-	case pod.Spec.NodeName == "" && placement.Active(pod):
+	case pod.Spec.NodeName == "" && placement.Active(pod) && !exits.IsTombstone(pod):
 		var most stats.Minute
 		if !seen.Historical && q.mayMeasure("pods", pod.Namespace) {
 			most = q.day(seen, whole, e.Workload).Most

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/filleddisk"
 	"shoal/peer/health/alerts"
 	"shoal/placement"
@@ -43,6 +44,11 @@ func exited(pod *corev1.Pod) diagnosis {
 	d := diagnosis{
 		stage: started, sign: Fails, reason: "has exited with code 0, and is not restarted", word: "Completed",
 		step: fmt.Sprintf("Start it again: peer delete -n %s pod/%s", pod.Namespace, pod.Name),
+	}
+	if exits.WasInterrupted(pod) {
+		d.reason, d.word = "was interrupted, and is not restarted", "Interrupted"
+		d.detail = `It was stopped or lost with its node, and has restart: "no". It may have done any part of its work.`
+		return d
 	}
 	for _, s := range pod.Status.ContainerStatuses {
 		if end := s.State.Terminated; annotations.Exited(pod, &s) && end.ExitCode != 0 {

@@ -16,6 +16,7 @@ import (
 
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/guest"
 	"shoal/internal/rules/probing"
 	"shoal/peer/health/alerts"
@@ -79,6 +80,8 @@ func (p *Snapshot) diagnose(pod *corev1.Pod) diagnosis {
 
 func (p *Snapshot) diagnosePod(pod *corev1.Pod) diagnosis {
 	switch node := pod.Spec.NodeName; {
+	case exits.IsTombstone(pod) && exits.IsFinal(pod):
+		return exited(pod)
 	case pod.DeletionTimestamp != nil && placement.Finished(pod): // its containers were stopped for the deletion
 		return p.terminating(pod)
 	case pod.Status.Phase == corev1.PodSucceeded:

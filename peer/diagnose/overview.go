@@ -10,6 +10,7 @@ import (
 
 	"shoal/internal/order"
 	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/guest"
 	"shoal/peer/health/alerts"
 	"shoal/placement"
@@ -207,6 +208,9 @@ func (p *Snapshot) describe(w *workload) Workload {
 	}
 	for _, pod := range w.pods {
 		if placement.Finished(pod) && w.Kind != placement.KindPod { // the owner replaces the pod, or reports the failure itself
+			continue
+		}
+		if exits.IsTombstone(pod) { // it is on no node, and waits for none
 			continue
 		}
 		node := pod.Spec.NodeName

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/guest"
 	"shoal/internal/rules/reclaim"
 	"shoal/peer/wire/releaseapi"
@@ -57,7 +58,7 @@ func (p *Snapshot) Pins() (pins []Pin) {
 		pin := Pin{Ref: w.Ref}
 		var homes []string
 		for _, pod := range w.pods {
-			if placement.Active(pod) {
+			if placement.Active(pod) && !exits.IsTombstone(pod) {
 				node, claims := p.homeOf(pod, nodes)
 				homes = append(homes, node)
 				pin.Claims = append(pin.Claims, claims...)

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/exits"
 	"shoal/placement"
 )
 
@@ -119,7 +120,7 @@ func (p *Snapshot) hasData(w *workload) bool {
 // readyNodes returns the node of each ready pod, sorted.
 func readyNodes(w *workload) (nodes []string) {
 	for _, pod := range w.pods {
-		if placement.Active(pod) && placement.Ready(pod) {
+		if placement.Active(pod) && placement.Ready(pod) && !exits.IsTombstone(pod) {
 			nodes = append(nodes, pod.Spec.NodeName)
 		}
 	}

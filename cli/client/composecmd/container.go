@@ -17,6 +17,7 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/exits"
 	"shoal/placement"
 )
 
@@ -89,6 +90,9 @@ func stateOf(pod *corev1.Pod) podState {
 // wasInterrupted reports whether a pod has failed through no fault of its own, as in a power loss or an eviction.
 func wasInterrupted(pod *corev1.Pod) bool {
 	disruption := placement.PodCondition(pod, corev1.DisruptionTarget)
+	if exits.IsFinal(pod) {
+		return exits.WasInterrupted(pod)
+	}
 	return pod.Status.Phase == corev1.PodFailed && disruption != nil && disruption.Status == corev1.ConditionTrue
 }
 

@@ -12,6 +12,8 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/delivery"
+	"shoal/internal/rules/exits"
+	"shoal/internal/rules/rollout"
 	"shoal/internal/warning"
 )
 
@@ -53,8 +55,10 @@ func serviceFindings(pods []corev1.Pod, events []corev1.Event) (findings []compo
 		}
 		key := "services." + pod.Labels[compose.ServiceLabel]
 		command := "peer compose displaced " + pod.Labels[compose.ServiceLabel]
-		if annotations.HasExited(pod) {
+		if problem, failed := rollout.PodProblem(pod); annotations.HasExited(pod) && (!failed || !exits.RunsOnce(pod)) {
 			add(compose.Finding{Key: key, Message: "exited with 0, and is not restarted"})
+		} else if annotations.HasExited(pod) {
+			add(compose.Finding{Key: key, Message: problem.Cause})
 		}
 		for _, event := range events {
 			switch {

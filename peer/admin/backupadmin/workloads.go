@@ -12,6 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/preview"
 	"shoal/placement"
 )
@@ -86,7 +87,7 @@ func readyPods(pods []corev1.Pod, nodes []corev1.Node) map[string][]*corev1.Pod 
 		pod := &pods[i]
 		condition := placement.PodCondition(pod, corev1.PodReady)
 		isReady := condition != nil && condition.Status == corev1.ConditionTrue
-		if live[pod.Spec.NodeName] && pod.DeletionTimestamp == nil && (isReady || hasExited(pod)) {
+		if (live[pod.Spec.NodeName] || exits.IsTombstone(pod)) && pod.DeletionTimestamp == nil && (isReady || hasExited(pod)) {
 			ready[pod.Namespace] = append(ready[pod.Namespace], pod)
 		}
 	}

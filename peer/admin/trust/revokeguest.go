@@ -9,6 +9,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/consensus"
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/reclaim"
 	"shoal/peer/maintenance"
 	"shoal/peer/pki"
@@ -54,6 +55,9 @@ func (s Service) revokeGuest(ctx context.Context, guest pki.PeerRecord, progress
 	}
 	for i := range pods.Items {
 		pod := &pods.Items[i]
+		if exits.Protected(pod) { // its leader replaces it with a tombstone, now that the Node is gone
+			continue
+		}
 		now := metav1.DeleteOptions{GracePeriodSeconds: new(int64), Preconditions: &metav1.Preconditions{UID: &pod.UID}}
 		if err := client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, now); err != nil && !apierrors.IsNotFound(err) &&
 			!apierrors.IsConflict(err) {

@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/tools/cache"
+
+	"shoal/internal/rules/exits"
 )
 
 // terminatedPodsPeriod is the period of upstream's pod garbage collector. That controller is not used, because it imports the kubelet's eviction
@@ -46,7 +48,8 @@ func terminatedPods(_ context.Context, e *environment, name string) (runner, err
 func surplus(pods []*corev1.Pod, keep int) []*corev1.Pod {
 	var ended []*corev1.Pod
 	for _, pod := range pods {
-		if (pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed) && pod.DeletionTimestamp == nil {
+		if (pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed) && pod.DeletionTimestamp == nil &&
+			!exits.NeedsTombstone(pod) {
 			ended = append(ended, pod)
 		}
 	}

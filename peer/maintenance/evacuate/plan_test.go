@@ -18,7 +18,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
 
+	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/evacuation"
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/localvolume"
 	"shoal/internal/rules/moves"
 	"shoal/internal/rules/onewriter"
@@ -126,6 +128,17 @@ func asRun(pod *corev1.Pod) *corev1.Pod {
 	return pod
 }
 
+func runsOnce(pod *corev1.Pod) *corev1.Pod {
+	pod.OwnerReferences[0].APIVersion = "apps/v1"
+	pod.Annotations = map[string]string{annotations.OnExit: annotations.ExitCompletes, annotations.OnCrash: annotations.ExitStops}
+	return pod
+}
+
+func finish(pod *corev1.Pod) {
+	final := corev1.PodCondition{Type: exits.Condition, Status: corev1.ConditionTrue, Reason: exits.ReasonExited}
+	pod.Status.Conditions = append(pod.Status.Conditions, final)
+}
+
 func templateOn(node string) corev1.PodTemplateSpec {
 	return corev1.PodTemplateSpec{Spec: corev1.PodSpec{NodeSelector: map[string]string{corev1.LabelHostname: node}}}
 }
@@ -141,6 +154,16 @@ func TestPlan(t *testing.T) {
 			s.run("web", "a")
 			s.run("other", "b")
 		}, "surge web", "surge web", "surge web"},
+		{"a service that has exited", func(s *Snapshot) {
+			finish(runsOnce(s.run("seed", "a")))
+		}, "", "", ""},
+		{"the local volume of a service that has exited", func(s *Snapshot) {
+			s.store("data", "a")
+			finish(runsOnce(s.run("seed", "a", "data")))
+		}, "", "migrate seed ns/data b", "migrate seed ns/data x"},
+		{"a service that runs once, and has not finished", func(s *Snapshot) {
+			runsOnce(s.run("import", "a"))
+		}, "refused import", "refused import", "refused import"},
 		{"a local database", func(s *Snapshot) {
 			s.store("data", "a")
 			s.run("db", "a", "data")

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/localvolume"
 	"shoal/placement"
 	"shoal/placement/advice"
@@ -98,6 +99,9 @@ func (p *planner) groups(idle []*corev1.Pod) (groups []Step) {
 		pod := &p.Pods[i]
 		alone := Step{pods: []*corev1.Pod{pod}}
 		tied := len(p.tiedClaims(alone.pods)) > 0
+		if exits.IsFinal(pod) && (!p.Leave || !tied) {
+			continue // it gets a tombstone when the node goes
+		}
 		if !placement.Finished(pod) && (pod.Spec.NodeName == p.Node || p.Leave && tied) && (tied || !BelongsToNode(pod)) {
 			groups = join(groups, alone)
 		}
@@ -141,10 +145,16 @@ func (p *planner) decide(step *Step) {
 	claims := p.tiedClaims(step.members())
 	pinned, remedy := p.pinned(group, claims)
 	switch {
+	case slices.ContainsFunc(group, wouldStayExited) && !p.AllowOutage:
+		once := p.WorkloadOf(group[slices.IndexFunc(group, wouldStayExited)])
+		step.Effect = once + ` has restart: "no", so nothing would start it again: let it finish, remove that line, or accept that with ` +
+			AllowOutageFlag
 	case !slices.ContainsFunc(group, isReplaced) && (len(claims) == 0 || !p.Leave):
 		step.Action = Stay
 		step.Effect = "is deleted, and nothing re-creates it"
-		if owner := metav1.GetControllerOfNoCopy(group[0]); owner != nil {
+		if wouldStayExited(group[0]) {
+			step.Effect = "STAYS DOWN: it " + Loss(group[0])
+		} else if owner := metav1.GetControllerOfNoCopy(group[0]); owner != nil {
 			step.Effect = "is interrupted, which counts against its backoffLimit"
 			if p.Leave && !p.fitsElsewhere(group) {
 				step.Effect += ", and no other node fits it now"
@@ -215,14 +225,17 @@ func (p *planner) strand(step *Step, why string) {
 // maySurge reports whether a pod is worth a successor in advance, and can run beside it.
 func (s *Snapshot) maySurge(pod *corev1.Pod) bool {
 	c := s.controllerOf(pod)
-	return c.MaySurge && c.NodeName == "" && len(claimsOf(pod)) == 0 && placement.Active(pod) && placement.Ready(pod)
+	return c.MaySurge && c.NodeName == "" && len(claimsOf(pod)) == 0 && placement.Active(pod) && placement.Ready(pod) && !exits.Protected(pod)
 }
 
 // isReplaced reports whether a pod's controller creates another one without loss.
 func isReplaced(pod *corev1.Pod) bool {
 	owner := metav1.GetControllerOfNoCopy(pod)
-	return owner != nil && owner.Kind != "Job"
+	return owner != nil && owner.Kind != "Job" && !wouldStayExited(pod)
 }
+
+// wouldStayExited reports whether a pod runs once, and has not finished.
+func wouldStayExited(pod *corev1.Pod) bool { return exits.Protected(pod) && !exits.IsFinal(pod) }
 
 // Loss says what is lost when a move stops a pod, or returns "" if the pod's controller replaces it without loss.
 func Loss(pod *corev1.Pod) string {
@@ -231,13 +244,15 @@ func Loss(pod *corev1.Pod) string {
 		return ""
 	case metav1.GetControllerOfNoCopy(pod) == nil:
 		return "is deleted"
+	case wouldStayExited(pod):
+		return `is interrupted, and has restart: "no"`
 	}
 	return "is interrupted: its Job starts it again, unless that exceeds the Job's backoffLimit"
 }
 
 // Replaced returns those of the pods that get a successor when they stop.
 func Replaced(pods []*corev1.Pod) []*corev1.Pod {
-	return slices.DeleteFunc(slices.Clone(pods), func(pod *corev1.Pod) bool { return !isReplaced(pod) || !placement.Active(pod) })
+	return slices.DeleteFunc(slices.Clone(pods), func(pod *corev1.Pod) bool { return !isReplaced(pod) || !placement.Active(pod) || exits.IsFinal(pod) })
 }
 
 // chooseTarget gives a step's claims to the best node on which all of its pods would run.

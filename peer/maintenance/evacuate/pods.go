@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/moves"
 	"shoal/internal/sleep"
 	"shoal/placement"
@@ -134,7 +135,8 @@ func (m Pods) running(ctx context.Context, pod *corev1.Pod) (*corev1.Pod, error)
 func (m Pods) Delete(ctx context.Context, pods []*corev1.Pod) error {
 	for _, pod := range pods {
 		// Only an eviction tells a Job that its pod was disrupted, so that a scheduled run starts again. If a budget forbids it, the run fails.
-		if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind == placement.KindJob {
+		// It also tells a workload that no user wants a replica to run again.
+		if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind == placement.KindJob || pod.Annotations[annotations.OnExit] != "" {
 			if _, err := Evict(ctx, m.Client, pod); err != nil && !apierrors.IsForbidden(err) {
 				return err
 			}

@@ -11,6 +11,7 @@ package agent
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"log/slog"
 	"reflect"
@@ -32,11 +33,13 @@ import (
 	"shoal/internal/detached"
 	"shoal/internal/diskspace"
 	"shoal/internal/hang"
+	"shoal/internal/rules/exits"
 	"shoal/mesh/membership"
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/state/records"
 	"shoal/peer/transport"
 	"shoal/peer/volume/agent/situation"
+	"shoal/placement"
 	"shoal/placement/replvol"
 	"shoal/runtime/containerd/embedded"
 	"shoal/runtime/replvol/control"
@@ -397,8 +400,16 @@ func (h *Host) evict(ctx context.Context, name string) error {
 		pod, err := pods.Get(ctx, p.Name, metav1.GetOptions{})
 		if err == nil && string(pod.UID) == p.UID && pod.DeletionTimestamp == nil {
 			h.api.Events.Eventf(pod, corev1.EventTypeWarning, "VolumeLost", "The pod has lost the replicated volume %s, and is deleted", name)
+			if exits.Protected(pod) { // without the condition, the deletion would count as a user's, and run the pod again
+				lost := placement.Disrupted("VolumeLost", "The pod has lost a replicated volume", time.Now())
+				patch, _ := json.Marshal(map[string]any{"status": map[string]any{"conditions": []any{lost}}}) // API types always encode
+				_, err = pods.Patch(ctx, p.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
+			}
 			// Its processes are already killed. If this node cannot confirm that, as with a hung disk, the successor waits out the grace period.
-			err = pods.Delete(ctx, p.Name, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(p.UID), GracePeriodSeconds: new(int64(1))})
+			soon := metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(p.UID), GracePeriodSeconds: new(int64(1))}
+			if err == nil {
+				err = pods.Delete(ctx, p.Name, soon)
+			}
 		}
 		if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
 			h.mu.Lock()
