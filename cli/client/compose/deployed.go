@@ -37,6 +37,8 @@ type Workload struct {
 	Completed, Scheduled bool
 	// JobName is the name of a Job, and ReleaseHash its releaseAnnotation.
 	JobName, ReleaseHash string
+	// Exited is set if a pod of the workload's service has exited for good.
+	Exited bool
 	// Nodes have the pods of the workload's service.
 	Nodes []string
 	// Inherited are the lines of composepod.InheritedAnnotation.

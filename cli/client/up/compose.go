@@ -94,7 +94,10 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 	if err != nil {
 		return err
 	}
-	return d.planDeliveries(ctx, std, in.Cluster)
+	if err := d.planDeliveries(ctx, std, in.Cluster); err != nil {
+		return err
+	}
+	return d.keepFinished(ctx, in.Cluster, c.Docker.Exited)
 }
 
 // acceptRisks tells the converter which risks the user has accepted, or can be asked about.

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"shoal/cli/client/compose"
+	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/cronjobs"
 	"shoal/internal/rules/guest"
 	"shoal/peer/wire/adminapi"
@@ -59,15 +60,17 @@ func (t *target) locateWorkloads(ctx context.Context, all []compose.Workload, ow
 	} else if err != nil {
 		return err
 	}
-	nodes := map[string][]string{}
+	nodes, exited := map[string][]string{}, map[string]bool{}
 	for _, pod := range pods.Items {
 		service := pod.Labels[compose.ServiceLabel]
+		exited[service] = exited[service] || annotations.HasExited(&pod)
 		if node := pod.Spec.NodeName; node != "" && !slices.Contains(nodes[service], node) {
 			nodes[service] = append(nodes[service], node)
 		}
 	}
 	for i := range all {
 		all[i].Nodes = nodes[all[i].Labels[compose.ServiceLabel]]
+		all[i].Exited = exited[all[i].Labels[compose.ServiceLabel]]
 	}
 	return nil
 }
