@@ -19,6 +19,7 @@ import (
 	"shoal/internal/rules/cronjobs"
 	"shoal/internal/rules/delivery"
 	"shoal/internal/rules/evacuation"
+	"shoal/internal/rules/exits"
 	"shoal/internal/rules/imagename"
 	"shoal/internal/rules/networks"
 	"shoal/internal/rules/reload"
@@ -162,6 +163,14 @@ func parserCases(t *testing.T) []parserCase {
 			places: []string{"internal/rules/composepod InheritedAnnotation"},
 			keys:   []string{composepod.InheritedAnnotation},
 			parse:  func(all map[string]string) { composepod.Inherited(all) },
+		},
+		{
+			places: []string{"internal/rules/exits Tombstone"},
+			keys:   []string{exits.Tombstone},
+			parse: func(all map[string]string) {
+				gates := []corev1.PodSchedulingGate{{Name: exits.Tombstone}}
+				exits.PendingStatus(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Annotations: all}, Spec: corev1.PodSpec{SchedulingGates: gates}})
+			},
 		},
 		{
 			places: []string{"internal/rules/evacuation Surge"},

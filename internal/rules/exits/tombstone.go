@@ -54,14 +54,18 @@ func PendingStatus(pod *corev1.Pod) (status corev1.PodStatus, lacks bool) {
 	if !IsTombstone(pod) || IsFinal(pod) || json.Unmarshal([]byte(pod.Annotations[Tombstone]), &status) != nil {
 		return status, false
 	}
-	status.QOSClass = pod.Status.QOSClass
+	// A template can have the annotation too. Its author must not choose the pod's addresses, nor a phase that has it replaced again and again.
+	status = corev1.PodStatus{
+		Phase: corev1.PodRunning, QOSClass: pod.Status.QOSClass, StartTime: status.StartTime, Conditions: status.Conditions,
+		ContainerStatuses: status.ContainerStatuses,
+	}
 	return status, Reason(&status) != "" && pod.Annotations[annotations.OnExit] != ""
 }
 
-// statusOfTombstone is the status that a final pod has on a healthy node. The phase is Running, or its controller would replace it.
+// statusOfTombstone is the status that a final pod has on a healthy node.
 func statusOfTombstone(final *corev1.Pod, now metav1.Time) corev1.PodStatus {
 	reason := Reason(&final.Status)
-	status := corev1.PodStatus{Phase: corev1.PodRunning, StartTime: final.Status.StartTime}
+	status := corev1.PodStatus{StartTime: final.Status.StartTime}
 	ready := corev1.ConditionTrue
 	var ended metav1.Time
 	for _, c := range final.Spec.Containers {
