@@ -20,9 +20,8 @@ type serviceHistory struct {
 type serviceVerdict struct {
 	faultService
 	docker, shoal serviceHistory
-	// crashedAfter is the number of Shoal's starts before the first crash, or 0. onlyCrashed is true until another fault hits the service.
-	crashedAfter int
-	onlyCrashed  bool
+	// onlyCrashed is true until another fault than a crash hits the service.
+	onlyCrashed bool
 	// cutOff is the address of a host that was cut off when the start with this index came.
 	cutOff map[int]string
 }
@@ -34,7 +33,7 @@ func (v serviceVerdict) violations() map[string]error {
 
 // lostFiles requires every file that a container of Docker has. What all of them have, every container must have.
 func (v serviceVerdict) lostFiles() error {
-	if v.mount == onTmpfs {
+	if v.mount == onTmpfs || v.mayBeInterrupted() && len(v.shoal.files) == 0 { // only a container that runs can list its files
 		return nil
 	}
 	if v.runs == runsEachMinute {
@@ -68,17 +67,13 @@ func (v serviceVerdict) staleFiles() error {
 	return nil
 }
 
-// extraRuns lets a service start again only if it had not finished: when it moves, and after a crash unless it has `restart: "no"`.
+// mayBeInterrupted reports whether a service may be down although Docker's runs: it has `restart: "no"`, and a fault may have taken its node.
+func (v serviceVerdict) mayBeInterrupted() bool { return v.runs == runsUntilCrash && !v.onlyCrashed }
+
+// extraRuns lets a service start again only if it had not finished, and lacks `restart: "no"`: when it moves, and after a crash.
 func (v serviceVerdict) extraRuns() error {
-	limit := len(v.docker.starts)
-	switch {
-	case v.runs == runsUntilCrash && v.crashedAfter > 0:
-		limit = v.crashedAfter
-	case v.exits(), v.onlyCrashed && v.runs != runsByDefault:
-	default:
-		return nil
-	}
-	if len(v.shoal.starts) > limit {
+	limited := v.runs == runsUntilCrash || v.exits() || v.onlyCrashed && v.runs != runsByDefault
+	if limited && len(v.shoal.starts) > len(v.docker.starts) {
 		return safety.LostData.Errorf("it has run %d times, and %d times in Docker", len(v.shoal.starts), len(v.docker.starts))
 	}
 	return nil
@@ -114,8 +109,8 @@ func TestComposeFaultChecksFindViolations(t *testing.T) {
 		{serviceVerdict{faultService: faultService{runsAlways, onTmpfs}, docker: two, shoal: finding}, "tmpfs"},
 		{serviceVerdict{faultService: faultService{runsOnce, onNothing}, docker: one, shoal: two}, "runs"},
 		{serviceVerdict{faultService: faultService{runsAlways, onNothing}, docker: one, shoal: two, onlyCrashed: true}, "runs"},
-		{serviceVerdict{faultService: faultService{runsUntilCrash, onNothing}, docker: one, shoal: two, crashedAfter: 1}, "runs"},
-		{serviceVerdict{faultService: faultService{runsUntilCrash, onNothing}, docker: one, shoal: two}, ""},
+		{serviceVerdict{faultService: faultService{runsUntilCrash, onNothing}, docker: one, shoal: two}, "runs"},
+		{serviceVerdict{faultService: faultService{runsByDefault, onNothing}, docker: one, shoal: two}, ""},
 		{serviceVerdict{faultService: faultService{runsAlways, onNothing}, docker: one, shoal: overlapping}, "overlap"},
 		{serviceVerdict{faultService: faultService{runsAlways, onNothing}, docker: one, shoal: overlapping, cutOff: cut}, ""},
 		{serviceVerdict{faultService: faultService{runsAlways, onReplicated}, docker: one, shoal: overlapping, cutOff: cut}, "overlap"},

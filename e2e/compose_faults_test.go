@@ -215,7 +215,6 @@ func (f *faultTrial) crash(project string) {
 		if s.project != project || s.exits() {
 			continue
 		}
-		s.crashedAfter = cmp.Or(s.crashedAfter, len(f.witness.startsOf(s.key(sideShoal))))
 		for _, start := range slices.Concat(f.witness.running(s.key(sideDocker)), f.witness.running(s.key(sideShoal))) {
 			must(f.t, syscall.Kill(start.pid, syscall.SIGKILL))
 		}
@@ -338,7 +337,7 @@ func (f *faultTrial) atRest(s *triedService) error {
 			return fmt.Errorf("%s of %s has never started in %s", s.name(), s.project, side)
 		}
 	}
-	if s.exits() && docker+shoal > 0 || docker < wanted || shoal < docker || shoal > max(wanted, 1) {
+	if s.exits() && docker+shoal > 0 || docker < wanted || shoal < docker && !s.mayBeInterrupted() || shoal > max(wanted, 1) {
 		return fmt.Errorf("%s of %s has %d containers in Docker, and %d in Shoal", s.name(), s.project, docker, shoal)
 	}
 	return nil
