@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/rollout"
 	"shoal/peer/wire/releaseapi"
@@ -234,5 +235,21 @@ func TestWaitForAPortIsNamedAndCounted(t *testing.T) {
 		if v.PortWait != time.Duration(step.want)*time.Second || named != step.named {
 			t.Errorf("after %d s: waited %s, want %d s; waiting for %q", step.second, v.PortWait, step.want, v.Waiting)
 		}
+	}
+}
+
+// A release replaces a broken pod from before it, but that would run a finished service again.
+func TestServiceThatHasExitedIsNotRestarted(t *testing.T) {
+	pod := running("seed", "new", false, 0)
+	pod.CreationTimestamp = metav1.NewTime(since.Add(-time.Hour))
+	pod.Annotations = map[string]string{annotations.OnExit: annotations.ExitStops}
+	pod.Spec = corev1.PodSpec{RestartPolicy: corev1.RestartPolicyAlways, Containers: []corev1.Container{{Name: "main"}}}
+	pod.Status.ContainerStatuses[0].State = corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{}}
+	if v := check(&Judge{Since: since}, 0)(web(pod)); len(v.Restart) != 1 {
+		t.Errorf("the pod of a manifest may have lacked its configuration: %+v", v)
+	}
+	pod.Labels = map[string]string{composepod.ServiceLabel: "seed"}
+	if v := check(&Judge{Since: since}, 0)(web(pod)); len(v.Restart) != 0 || v.Ready {
+		t.Errorf("the verdict is %+v", v)
 	}
 }
