@@ -166,9 +166,12 @@ func (r *Records) purgeKey(ctx context.Context, shard uint64, kv store.KV, curre
 	if err != nil || !found {
 		return err
 	}
-	_, err = r.host.Propose(ctx, current, store.Transaction{ // a conflict is such a write, too
+	// The store ignores a write that changes nothing, so the expiry changes and changes back. After a conflict, another write has done it.
+	_, err = r.host.Propose(ctx, current, store.Transaction{
 		Conditions: []store.Condition{{Key: kv.Key, Revision: namesake.Mod}},
-		Ops:        []store.Op{{Key: kv.Key, Value: namesake.Value, Expires: namesake.Expires}},
+		Ops: []store.Op{
+			{Key: kv.Key, Value: namesake.Value, Expires: r.after(forgetShardAfter)}, {Key: kv.Key, Value: namesake.Value, Expires: namesake.Expires},
+		},
 	})
 	return err
 }

@@ -112,10 +112,11 @@ func TestUnreachableLeftoversArePurgedWithoutTheirData(t *testing.T) {
 	s.put(2, store.Op{Key: leftover, Value: []byte("left")}, store.Op{Key: claimKey, Value: encode("PersistentVolumeClaim", claim)},
 		store.Op{Key: neighbour, Value: []byte("of blog")})
 	before := s.key(1, leftover)
-	if record := s.settle(); string(record.Value) != "1" || s.key(2, leftover).Mod != 0 || s.key(2, claimKey).Mod != 0 || s.key(2, neighbour).Mod == 0 {
+	record := s.settle()
+	if string(record.Value) != "1" || s.key(2, leftover).Mod != 0 || s.key(2, claimKey).Mod != 0 || s.key(2, neighbour).Mod == 0 {
 		t.Errorf("the record is %+v, or the wrong keys are left", record)
 	}
-	if after := s.key(1, leftover); string(after.Value) != "current" || after.Mod == before.Mod {
+	if after := s.key(1, leftover); string(after.Value) != "current" || after.Mod == before.Mod || after.Expires != 0 {
 		t.Errorf("watchers do not see the current object again: %+v", after)
 	}
 	object, err := feed.Decode(s.key(consensus.MetaShard, feed.Volumes+"pvc-old").Value, 1)
