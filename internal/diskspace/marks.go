@@ -54,7 +54,8 @@ func MarksFor(size, evict int64) Marks {
 	refuse := trim + min(step, maxWriteMargin)
 	pause := trim + max(2*step, min(minPauseMargin, size/20))
 	return Marks{
-		Target: trim + 10*step, Collect: trim + 5*step, Alert: trim + 3*step, Resume: pause + step, Pause: pause, Refuse: refuse, Trim: trim, Evict: evict,
+		Target: trim + 10*step, Collect: trim + 5*step, Alert: trim + 3*step,
+		Resume: pause + step, Pause: pause, Refuse: refuse, Trim: trim, Evict: evict,
 	}
 }
 

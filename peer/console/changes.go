@@ -60,7 +60,8 @@ func (q *question) changes() (any, error) {
 			return nil, apierrors.NewBadRequest(fmt.Sprintf("limit must be a number from 1 to %d", most))
 		}
 	}
-	noted, whole := q.History.Changes(q.ctx, history.Scope{Prefixes: allObjects.Prefixes, Namespace: q.about.Namespace}, history.End(since), history.End(until), true)
+	scope := history.Scope{Prefixes: allObjects.Prefixes, Namespace: q.about.Namespace}
+	noted, whole := q.History.Changes(q.ctx, scope, history.End(since), history.End(until), true)
 	access, err := q.pastAccess()
 	if err != nil {
 		return nil, err

@@ -159,7 +159,8 @@ func (p *pastSnapshots) snapshot(ctx context.Context, past *history.Reader, name
 	if err != nil {
 		return nil, err
 	}
-	if p.only = namespace; whole {
+	p.only = namespace
+	if whole {
 		p.only = ""
 	}
 	objects := map[string]feed.Object{}

@@ -53,7 +53,7 @@ var (
 	})
 	AlertDiskFilled = alert(Alert{
 		Name: "ShoalDiskFilledByPod", Group: Cluster, Severity: Warning,
-		When:        "In the last hour, a pod [filled a node's disk](disk-space.md#when-a-pod-fills-the-disk-at-once) and was evicted, or a pod is paused for it",
+		When:        "In the last hour, a pod [filled a node's disk](disk-space.md#when-a-pod-fills-the-disk-at-once) and was evicted or paused",
 		Manual:      "disk-space#when-a-pod-fills-the-disk-at-once",
 		Summary:     "A pod has filled the disk of {{ $labels.subject }}",
 		Description: "Run: peer why {{ $labels.subject }}",

@@ -92,10 +92,12 @@ func TestReplacementOfAPausedPodMayWriteALittle(t *testing.T) {
 	m := newModel(40*gib, 8*gib, map[string]amount{"database": {}})
 	m.run(1000, map[string]amount{"database": {10 * mib}})
 	clear(m.paused)
-	if m.run(10, map[string]amount{"database": {10 * mib}}); m.paused["database"] {
+	m.run(10, map[string]amount{"database": {10 * mib}})
+	if m.paused["database"] {
 		t.Error("the replacement is paused before it can drop a table")
 	}
-	if m.run(40, map[string]amount{"database": {10 * mib}}); !m.paused["database"] {
+	m.run(40, map[string]amount{"database": {10 * mib}})
+	if !m.paused["database"] {
 		t.Error("the replacement is not paused")
 	}
 }
@@ -103,7 +105,8 @@ func TestReplacementOfAPausedPodMayWriteALittle(t *testing.T) {
 func TestDiskThatDoesNotFillIsNotWalked(t *testing.T) {
 	for free, want := range map[int64]int{20 * gib: 0, 5 * gib: 1} {
 		m := newModel(40*gib, free, map[string]amount{"database": {10 * gib}})
-		if m.run(1000, nil); m.walks != want {
+		m.run(1000, nil)
+		if m.walks != want {
 			t.Errorf("with %d GiB free there were %d walks", free/gib, m.walks)
 		}
 	}

@@ -245,7 +245,8 @@ func TestKeptVolumesAreDeletedOnlyIfThatEndsTheShortage(t *testing.T) {
 		m.kept.add(m.now, test.kept)
 		m.leaveFree(test.free)
 		m.round(tick)
-		if m.round(tick); (m.kept.lost > 0) != test.deleted {
+		m.round(tick)
+		if (m.kept.lost > 0) != test.deleted {
 			t.Errorf("%s: %d bytes of kept volumes are deleted", name, m.kept.lost)
 		}
 	}

@@ -286,7 +286,8 @@ func (r *Reader) Changes(ctx context.Context, scope Scope, after, upTo store.Rev
 	for _, shard := range r.shards(ctx, scope, after) {
 		all.Go(func() {
 			found, from := r.changes(ctx, Query{
-				About: aboutChanges, Shard: shard, Prefixes: scope.Prefixes, Namespace: scope.Namespace, Partial: true, After: after, At: upTo, Noted: noted,
+				About: aboutChanges, Shard: shard, Prefixes: scope.Prefixes, Namespace: scope.Namespace,
+				Partial: true, After: after, At: upTo, Noted: noted,
 			})
 			mu.Lock()
 			defer mu.Unlock()

@@ -87,3 +87,43 @@ func TestHistoryIsReadAcrossPeers(t *testing.T) {
 		t.Errorf("%d changes, whole from %d on; the moments are %v", n, whole, moments)
 	}
 }
+
+// TestNeighbourIsReadFromAThinnedArchive reads as `peer undo` and the web UI do, from another peer.
+func TestNeighbourIsReadFromAThinnedArchive(t *testing.T) {
+	host := consensustest.NewNetwork().Open(t, "a", t.TempDir(), func(c *consensus.Config) { c.History.Bytes = 1 << 20 })
+	consensustest.Found(t, host)
+	log := slog.New(slog.DiscardHandler)
+	other := &Archive{Dir: t.TempDir(), Replicas: host, Log: log}
+	other.SetLimits(Limits{Age: ample.Age, Bytes: 2 << 20})
+	write := func(op store.Op) store.Revision {
+		result, err := host.Propose(t.Context(), 1, store.Transaction{Ops: []store.Op{op}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		other.Keep()
+		return result.Revision
+	}
+	quiet := object("configmaps", "quiet", "settings", "precious")
+	before := write(quiet)
+	last := write(store.Op{Key: quiet.Key, Delete: true})
+	for round := range 30 {
+		last = write(object("configmaps", "busy", "large", noise(round, 300_000)))
+	}
+	r := &Reader{Host: host, Archive: &Archive{Dir: t.TempDir(), Replicas: host, Log: log}, Members: others{"b": other}, Calls: others{"b": other}}
+	scope := Scope{Prefixes: all, Namespace: "quiet"}
+	if list, err := r.State(t.Context(), scope, before); err != nil || len(list) != 1 || string(list[0].Value) != "precious" {
+		t.Errorf("the neighbour has %v: %v", list, err)
+	}
+	if _, err := r.State(t.Context(), Scope{Prefixes: all}, before); !errors.As(err, new(Unknown)) {
+		t.Errorf("all namespaces: %v", err)
+	}
+	if list, whole, err := r.StateFor(t.Context(), "quiet", all, before); err != nil || whole || len(list) != 1 {
+		t.Errorf("a view of the neighbour has %v, whole %t: %v", list, whole, err)
+	}
+	for namespace, complete := range map[string]bool{"quiet": true, "busy": false} {
+		changes, whole := r.changes(t.Context(), Query{About: aboutChanges, Shard: 1, Prefixes: all, Namespace: namespace, Partial: true, At: last})
+		if len(changes) < 2 || changes[0].Revision != before || (whole < before) != complete {
+			t.Errorf("%s has %d changes, whole after %d", namespace, len(changes), whole)
+		}
+	}
+}

@@ -64,7 +64,8 @@ func TestBusyNamespaceLosesItsOwnHistory(t *testing.T) {
 		a.Keep()
 		for round := range 100 {
 			shard.write(10*time.Second, write(round)...)
-			if a.Keep(); a.size() > limits.Bytes {
+			a.Keep()
+			if a.size() > limits.Bytes {
 				t.Fatalf("%s: the archive has %d bytes", kind, a.size())
 			}
 		}
@@ -103,7 +104,8 @@ func TestThinnedHistoryIsExactOrUnknown(t *testing.T) {
 			size := rapid.SampledFrom([]int{0, 10, 3000, 3000}).Draw(r, "size")
 			op := object(rapid.SampledFrom([]string{"pods", "events"}).Draw(r, "kind"), rapid.SampledFrom([]string{"n1", "n2"}).Draw(r, "namespace"),
 				"x", noise(step, size))
-			if state[op.Key] = string(op.Value); size == 0 {
+			state[op.Key] = string(op.Value)
+			if size == 0 {
 				op.Delete = true
 				delete(state, op.Key)
 			}
