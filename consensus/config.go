@@ -46,6 +46,9 @@ type Config struct {
 	// Peers lists the peers believed alive, with or without this one. It is used to find a shard whose assignment is not known yet. Nil
 	// means no peers.
 	Peers func() []string
+	// Seeds name the other peers as of the last run, in any form that Dial accepts. Open asks them whether the local replicas are still
+	// members, before it starts those.
+	Seeds []string
 	// Bare reports whether a peer advertises that it holds no replica: see [IsBare] and [Host.Holds]. Nil means that no peer does.
 	Bare func(peerID string) bool
 	// Overloaded reports whether the peers have been slow to respond for a while, rather than dead. Retries are then slower. Nil means never.

@@ -123,6 +123,7 @@ func build(ctx context.Context, cfg Config, f *manifest.Dir) *Host {
 }
 
 func (h *Host) start() error {
+	h.recallAllFormer()
 	if err := h.server.listen(); err != nil {
 		return err
 	}
@@ -132,6 +133,7 @@ func (h *Host) start() error {
 		func() { h.server.beats.run(ctx) },
 		func() { h.raft.reports.run(ctx) },
 	)
+	h.reconciler.callRoll(ctx)
 	if err := h.startReplicas(); err != nil {
 		return err
 	}

@@ -71,9 +71,13 @@ func (p *peers) hangUp(peer string, conn *peerConn) {
 // only slow, so the keepalive decides.
 func (p *peers) DropPeer(peer string) {
 	p.routes.unhintPeer(peer)
-	if p.cfg.overloaded() {
-		return
+	if !p.cfg.overloaded() {
+		p.drop(peer)
 	}
+}
+
+// drop closes the connection to a peer, if there is one.
+func (p *peers) drop(peer string) {
 	p.mu.Lock()
 	conn, ok := p.conns[peer]
 	delete(p.conns, peer)

@@ -291,6 +291,15 @@ func (s *replicas) recallFormer(d manifest.Replica) error {
 	return nil
 }
 
+// recallAllFormer lets this host respond to a roll call before its replicas run.
+func (s *replicas) recallAllFormer() {
+	for _, d := range s.dir.Replicas() {
+		if !d.Removing && s.logs.Check(d.Shard, d.Replica) == nil {
+			_ = s.recallFormer(d) // the replica's start reports the error
+		}
+	}
+}
+
 // removed reports whether the shard's local replica knows that the given replica was removed from the group.
 func (s *replicas) removed(shard, replica uint64) bool {
 	s.mu.Lock()

@@ -135,6 +135,10 @@ func (s *server) answer(ctx context.Context, c *call, a *answer) error {
 		a.Clock = s.clocks.reading()
 		return nil
 	}
+	if c.Verb == verbStanding {
+		a.Standing = new(s.replicas.standingOf(c.Replicas))
+		return nil
+	}
 	r, here := s.replicas.get(c.Shard)
 	if !here {
 		return errNoReplica

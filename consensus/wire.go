@@ -53,6 +53,7 @@ const (
 	verbCopy
 	verbClock
 	verbFinalCommit
+	verbStanding
 )
 
 // call is every request: a unary one by its verb, a List or a Watch.
@@ -69,6 +70,8 @@ type call struct {
 	All bool `cbor:"9,keyasint,omitempty"`
 	// Usage asks verbStatus for the shard's size.
 	Usage bool `cbor:"20,keyasint,omitempty"`
+	// Replicas are the subject of verbStanding.
+	Replicas []replicaName `cbor:"21,keyasint,omitempty"`
 }
 
 // answer is every response; streams send several.
@@ -96,6 +99,7 @@ type answer struct {
 	// Usage is the shard's size, for a call with Usage.
 	Usage       *store.Usage `cbor:"20,keyasint,omitempty"`
 	FinalCommit *finalCommit `cbor:"21,keyasint,omitempty"`
+	Standing    *standing    `cbor:"22,keyasint,omitempty"`
 }
 
 // failure carries an error to another peer.
