@@ -71,8 +71,8 @@ type Config struct {
 	// SnapshotEntries, if set, is a fixed number of log entries between two snapshots of a shard. By default a replica takes a snapshot
 	// when its log since the last one is as large as its state, so that a start reads at most twice the state.
 	SnapshotEntries uint64
-	// NoReadLeases makes this host confirm every linearizable read with a quorum, even as a leader that was just confirmed.
-	NoReadLeases bool
+	// ReadLeases lets a leader that was just confirmed serve linearizable reads without a quorum. Those are stale after a pause that Elapsed misses.
+	ReadLeases bool
 	// Elapsed is the monotonic clock for read leases, with any origin. Its rate must be within 10 % of the other hosts', and it should keep
 	// counting while the machine is suspended. Nil is CLOCK_BOOTTIME.
 	Elapsed func() time.Duration

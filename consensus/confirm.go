@@ -62,11 +62,8 @@ func (r *replica) confirmed(ctx context.Context) (store.View, error) {
 
 // leased returns the replica's View, and whether the read lease makes that View valid for a linearizable read.
 func (r *replica) leased() (store.View, bool) {
-	if r.raft.cfg.NoReadLeases {
-		return store.View{}, false
-	}
 	index, ok := r.lease.Needs()
-	if !ok || !r.ready.Load() {
+	if !ok || !r.ready.Load() || !r.mayLease() {
 		return store.View{}, false
 	}
 	m := r.machine.Load()
@@ -74,8 +71,11 @@ func (r *replica) leased() (store.View, bool) {
 		return store.View{}, false
 	}
 	view := m.View()
-	return view, r.lease.Holds(r.raft.cfg.Elapsed())
+	return view, r.lease.Holds(r.raft.cfg.Elapsed()) && r.mayLease()
 }
+
+// mayLease reports whether reads may rely on the lease. A replica that is alone always may, because no pause can cost it the leadership.
+func (r *replica) mayLease() bool { return r.raft.cfg.ReadLeases || r.lease.Alone() }
 
 // confirmAll runs a confirmation, and then the following ones for as long as reads are waiting.
 func (r *replica) confirmAll(c *confirmation) {

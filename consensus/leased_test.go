@@ -1,7 +1,9 @@
 package consensus_test
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -9,13 +11,14 @@ import (
 	"time"
 
 	"shoal/consensus"
+	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
 )
 
 // TestOldLeadersAnswerNothingOld: leaderships are handed over and leaders cut off, again and again, while one client counts up and others
 // read on every host, the leader's lease or none. No read may show less than was acknowledged before it began.
 func TestOldLeadersAnswerNothingOld(t *testing.T) {
-	network, hosts, _ := trio(t, nil)
+	network, hosts, _ := trio(t, func(c *consensus.Config) { c.ReadLeases = true })
 	network.SetLag(0) // the race needs many reads and writes through followers
 	names := []string{"a", "b", "c"}
 	mustPut(t, hosts["a"], 1, "n", "0")
@@ -83,6 +86,50 @@ func TestOldLeadersAnswerNothingOld(t *testing.T) {
 	t.Logf("%d reads, %d of them while a lease held; %d acknowledged writes, %d changes of leader", reads.Load(), leased.Load(), acknowledged.Load(), changes)
 	if !enough(changes) {
 		t.Error("too little of what could go wrong has happened")
+	}
+}
+
+// The clock of the leader stands still, as in a paused virtual machine, while the others elect a successor.
+func TestPausedLeaderServesNoStaleRead(t *testing.T) {
+	var pausedAt atomic.Int64
+	begun := time.Now()
+	network, hosts, _ := trio(t, func(c *consensus.Config) {
+		if c.PeerID == "a" {
+			c.Elapsed = func() time.Duration { return cmp.Or(time.Duration(pausedAt.Load()), time.Since(begun)) }
+		}
+	})
+	mustPut(t, hosts["a"], 1, "k", "old")
+	lead(t, hosts, "a", 1)
+	pausedAt.Store(int64(time.Since(begun)))
+	mustGet(t, hosts["a"], 1, "k", "old")
+	if consensus.Leased(hosts["a"], 1) {
+		t.Error("the leader has a read lease that nobody asked for")
+	}
+	network.Cut("a", "b")
+	network.Cut("a", "c")
+	mustPut(t, hosts["b"], 1, "k", "new")
+	if kv, _, _, err := hosts["a"].Get(within(t, 300*time.Millisecond), 1, "k", consensus.Linearizable); err == nil {
+		t.Errorf("the former leader has read %q", kv.Value)
+	}
+}
+
+func TestOnlyReplicaReadsLocallyUntilItHasCompany(t *testing.T) {
+	network := consensustest.NewNetwork()
+	a := network.Open(t, "a", t.TempDir(), nil)
+	consensustest.Found(t, a)
+	mustPut(t, a, 1, "k", "v")
+	eventually(t, "the only replica reads locally", func() error {
+		if mustGet(t, a, 1, "k", "v"); !consensus.Leased(a, 1) {
+			return errors.New("it has no lease")
+		}
+		return nil
+	})
+	network.Open(t, "b", t.TempDir(), nil)
+	place(t, a, 1, voters("a", "b")...)
+	for range 20 {
+		if mustGet(t, a, 1, "k", "v"); consensus.Leased(a, 1) {
+			t.Fatal("one of two voters relies on its clock")
+		}
 	}
 }
 

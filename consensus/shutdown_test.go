@@ -16,7 +16,7 @@ func TestCallsWhileAHostIsShutDown(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(16)) // a call is likelier to be interrupted where it must not be
 	for range 8 {
 		network := consensustest.NewNetwork()
-		h := network.Open(t, "a", t.TempDir(), func(c *consensus.Config) { c.DataShards, c.NoReadLeases = 1, true })
+		h := network.Open(t, "a", t.TempDir(), func(c *consensus.Config) { c.DataShards = 1 })
 		consensustest.Found(t, h)
 		mustPut(t, h, 1, "n", "0")
 		var clients sync.WaitGroup

@@ -148,7 +148,7 @@ func (b *base) openStore(ctx context.Context) error {
 	host, err := consensus.Open(ctx, consensus.Config{
 		PeerID: b.Self.ID, ClusterID: b.Self.Cluster().ID, Dir: b.Config.Dir().Store(),
 		Listen: b.link.Listen, Dial: b.dialStore, Peers: b.members.Alive, PeerName: b.names.Of, Offset: b.clock.Ahead, Now: b.Config.Machine.Now,
-		Elapsed: b.Config.Machine.Elapsed, NoReadLeases: b.Config.NoReadLeases,
+		Elapsed: b.Config.Machine.Elapsed, ReadLeases: b.Config.ReadLeases, Seeds: b.Seeds,
 		History: store.Limits{Bytes: b.Config.HistoryBytes, Age: b.Config.HistoryAge},
 		FS:      b.Config.Machine.StoreFS, Frugal: b.Config.Machine.Frugal, Logger: b.log,
 		Recovered: b.recovered, Withheld: storekey.Volumes, Bare: b.gossip.IsBare, Projections: projection.ForStore(),
@@ -181,8 +181,16 @@ func (b *base) openStore(ctx context.Context) error {
 // outage a new attempt gets through sooner than an old one.
 const storeConnectTimeout = 1500 * time.Millisecond
 
-func (b *base) dialStore(ctx context.Context, peerID, service string) (net.Conn, error) {
-	return b.link.DialWithin(ctx, peerID, service, storeConnectTimeout)
+// dialStore takes a peer's ID, or one of the seeds. Those are addresses, because gossip knows no IDs yet when the store opens.
+func (b *base) dialStore(ctx context.Context, peer, service string) (net.Conn, error) {
+	if _, _, err := net.SplitHostPort(peer); err != nil {
+		return b.link.DialWithin(ctx, peer, service, storeConnectTimeout)
+	}
+	conn, err := b.link.DialAddress(ctx, peer, service)
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
 }
 
 // recovered is consensus.Config.Recovered: it runs after a shard was recovered from the local replica.

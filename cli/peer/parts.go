@@ -73,7 +73,7 @@ func join(ctx context.Context, flags cli.Join) error {
 		ClusterCIDR: flags.ClusterCIDR, ServiceCIDR: flags.ServiceCIDR, ClusterDomain: flags.ClusterDomain, Containerd: flags.Containerd,
 		Listen: flags.Listen.IP, Port: flags.Listen.Port, Zone: flags.Zone, Labels: flags.Label, Voters: flags.Voters,
 		CgroupParent: flags.CgroupParent, Version: flags.Version, Folder: flags.Folder, StaticPods: flags.StaticPods,
-		HistoryBytes: int64(flags.HistoryBytes), HistoryAge: flags.HistoryAge, NoReadLeases: !flags.ReadLeases, Witness: flags.Witness,
+		HistoryBytes: int64(flags.HistoryBytes), HistoryAge: flags.HistoryAge, ReadLeases: flags.ReadLeases, Witness: flags.Witness,
 		BehindNAT: flags.BehindNAT, PublicAddress: flags.PublicAddress, Profiling: flags.Profiling,
 		Images: flags.ImageThresholds(), Registries: flags.Registries,
 		ProviderConfig: flags.ProviderConfig, ProviderDir: flags.ProviderDir, CRISocket: flags.CRISocket, KubeletDir: flags.KubeletDir,

@@ -272,3 +272,11 @@ func (r *Lease) Holds(now time.Duration) bool {
 	defer r.mu.Unlock()
 	return r.expires != 0 && (now < r.expires || bugs.On(bugs.EndlessLease))
 }
+
+// Alone reports whether the replica has neither sent a leader's message in its term nor ever received one. If it has a lease, its group then has no
+// other member that could be elected, so the lease does not depend on a clock.
+func (r *Lease) Alone() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !r.leading && !r.heardLeader
+}

@@ -54,6 +54,7 @@ var results = []figure{
 	{"crowd", "100,000 pods of 3 KB in three peers: memory, a list of all, start of a peer", measureCrowd},
 	{"hosts-real", "many real guests on one machine", measureRealGuests},
 	{"consensus", "durable writes and linearizable reads of the store alone, beside etcd", measureConsensus},
+	{"read-leases", "linearizable reads of the store alone, by default and with read leases", measureReadLeases},
 	{"failover", "kill of a leader → next write, over all shards of the store alone", measureFailover},
 	{"shards", "what idle shards cost", measureShards},
 	{"scheduling", "decisions about pods, with scheduler_perf's cases; how their cost grows", measureScheduling},

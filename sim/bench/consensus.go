@@ -142,6 +142,37 @@ func (s *session) compareStores(ctx context.Context, members int) (rows []Row, e
 	return rows, nil
 }
 
+// measureReadLeases compares linearizable reads at the leader of three members, by default and with read leases.
+func measureReadLeases(ctx context.Context, s *session) (rows []Row, err error) {
+	plain, err := s.startStoreServer(ctx, storeBinary, "--members", "3")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, plain.close()) }()
+	leased, err := s.startStoreServer(ctx, storeBinary, "--members", "3", "--read-leases")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, leased.close()) }()
+	for _, c := range storeCases(time.Second) {
+		if c.Op != "get" {
+			continue
+		}
+		err := s.step(describe(c), func() error {
+			taken, err := compare(c, s.times(3, 1), plain, leased)
+			for _, row := range taken {
+				row.Against, row.Aim = "with --read-leases", Aim{}
+				rows = append(rows, row)
+			}
+			return err
+		})
+		if err != nil {
+			return rows, err
+		}
+	}
+	return rows, nil
+}
+
 // storeCases are the workloads of both systems.
 func storeCases(span time.Duration) []load.Case {
 	var all []load.Case
@@ -167,7 +198,7 @@ func describe(c load.Case) string {
 func aimOf(c load.Case) Aim {
 	switch {
 	case c.Op == "get":
-		return Aim{LeastRatio: 3}
+		return Aim{LeastRatio: 1}
 	case c.InFlight >= 256:
 		return Aim{LeastRatio: 4}
 	case c.InFlight >= 32:

@@ -67,7 +67,7 @@ func TestDeliberateBugs(t *testing.T) {
 			plan := Plan{
 				Seed: test.seed, Peers: test.peers, Zones: test.zones, Workload: Workload{Namespaces: 2, Deployment: 3, StatefulSet: 2},
 				Faults: test.faults, Users: test.users, For: 15 * time.Second, Settle: 20 * time.Second, Calm: test.calm, ReplaceAfter: 5 * time.Second,
-				Enough: found,
+				Enough: found, ReadLeases: test.bug == bugs.EndlessLease,
 			}
 			if slices.Contains(test.found, "convergence") {
 				// Many things can prevent convergence, so the fleet must first converge under the same faults without the bug.

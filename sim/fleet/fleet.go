@@ -55,6 +55,8 @@ type Fleet struct {
 	Log     *slog.Logger
 	// SeedsFromDisk gives a peer the founder's address only until it has served once.
 	SeedsFromDisk bool
+	// ReadLeases starts the peers with --read-leases.
+	ReadLeases bool
 
 	dir   string
 	ctx   context.Context
@@ -156,8 +158,8 @@ func (f *Fleet) Start(m *Machine) {
 	f.processes[m.Name] = l
 	cfg := config.Config{
 		DataDir: m.dir, Name: m.Name, Advertise: m.Address.String(), Port: port, Zone: m.Zone, Version: "fleet", Output: io.Discard,
-		Witness: m.Witness,
-		Logger:  f.Log.With("peer", m.Name), Machine: process{m, l.alive}.parts(),
+		Witness: m.Witness, ReadLeases: f.ReadLeases,
+		Logger: f.Log.With("peer", m.Name), Machine: process{m, l.alive}.parts(),
 	}
 	cfg.Machine.Observe = func(inside config.Inside) {
 		m.setID(inside.PeerID)

@@ -107,7 +107,7 @@ func TestFaults(t *testing.T) {
 	for _, seed := range seeds(t, 1, 1) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			play(t, Plan{
-				Seed: seed, Peers: peersWanted(t, 3), Zones: []string{"a", "b", "c"},
+				Seed: seed, Peers: peersWanted(t, 3), Zones: []string{"a", "b", "c"}, ReadLeases: seed%2 == 0,
 				Workload: Workload{Namespaces: 2, Deployment: 3, StatefulSet: 2},
 				Faults:   Faults, For: virtualWanted(t, time.Minute), Settle: 2 * time.Minute, ReplaceAfter: 8 * time.Second,
 			})

@@ -36,6 +36,8 @@ type Plan struct {
 	Users    Users
 	// ReplaceAfter is how long a peer must be dead before its replicas are rebuilt elsewhere; 0 keeps the default of a minute.
 	ReplaceAfter time.Duration
+	// ReadLeases starts the peers with --read-leases.
+	ReadLeases bool
 	// Settled, if set, is called when the cluster first converges.
 	Settled func()
 	Mode    Mode
@@ -107,6 +109,7 @@ func Run(ctx context.Context, dir string, plan Plan, log *slog.Logger) (Report, 
 	r := &run{plan: plan, fleet: Open(dir, plan.Seed, log), begun: time.Now(),
 		reported: map[string]bool{}, faulty: map[string]bool{}, lostPower: map[string]bool{}}
 	defer r.fleet.Close()
+	r.fleet.ReadLeases = plan.ReadLeases
 	if err := r.fleet.Grow(ctx, plan.Peers, plan.Zones...); err != nil {
 		return r.report, err
 	}

@@ -97,8 +97,8 @@ type Config struct {
 	BehindNAT bool
 	// Witness makes this peer join as a witness, which only votes and holds shard replicas. A resuming peer keeps its role.
 	Witness bool
-	// NoReadLeases makes this peer confirm every linearizable read with a quorum, even for the shards that it leads.
-	NoReadLeases bool
+	// ReadLeases lets this peer serve linearizable reads of the shards that it leads without a quorum round trip.
+	ReadLeases bool
 	// Profiling serves profiles of the process through the API.
 	Profiling bool
 	// HistoryBytes and HistoryAge bound the superseded versions that each shard

@@ -35,12 +35,12 @@ type cluster struct {
 }
 
 // newCluster initializes a cluster and waits until every shard has a voter on every member.
-func newCluster(ctx context.Context, dir string, count, shards int, idle bool) (c *cluster, err error) {
+func newCluster(ctx context.Context, dir string, count, shards int, idle, leases bool) (c *cluster, err error) {
 	c = &cluster{dir: dir, shards: shards, end: func() {}}
 	if c.ids, c.addresses, err = identities(dir, count); err != nil {
 		return nil, err
 	}
-	if c.first, err = open(ctx, memberDir(dir, 1), shards, c.addresses, idle); err != nil {
+	if c.first, err = open(ctx, memberDir(dir, 1), shards, c.addresses, idle, leases); err != nil {
 		return nil, err
 	}
 	ctx, c.end = context.WithCancel(ctx)

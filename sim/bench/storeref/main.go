@@ -46,6 +46,7 @@ func run(args []string, in io.Reader, out io.Writer) error {
 	count := flags.Int("members", 1, "how many members")
 	shards := flags.Int("shards", 8, "how many data shards")
 	idle := flags.Bool("idle", false, "be what an idle cluster cannot do without: all members gossip, and each leads some shards")
+	leases := flags.Bool("read-leases", false, "let the first member, which leads, serve reads from its lease")
 	only := flags.Int("member", 0, "be this member (used internally)")
 	where := flags.String("addresses", "", "ID=address of all members (used internally)")
 	await := flags.Bool("await", false, "print a line when all shards are here again (used internally)")
@@ -66,7 +67,7 @@ func run(args []string, in io.Reader, out io.Writer) error {
 			id, address, _ := strings.Cut(pair, "=")
 			addresses[id] = address
 		}
-		m, err := open(ctx, memberDir(*dir, *only), *shards, addresses, *idle)
+		m, err := open(ctx, memberDir(*dir, *only), *shards, addresses, *idle, false)
 		if err != nil {
 			return err
 		}
@@ -77,7 +78,7 @@ func run(args []string, in io.Reader, out io.Writer) error {
 		<-ctx.Done()
 		return errors.Join(err, m.close())
 	}
-	c, err := newCluster(ctx, *dir, *count, *shards, *idle)
+	c, err := newCluster(ctx, *dir, *count, *shards, *idle, *leases)
 	if err != nil {
 		return err
 	}
@@ -101,7 +102,7 @@ type member struct {
 }
 
 // open starts the member whose identity is in the directory.
-func open(ctx context.Context, dir string, shards int, addresses map[string]string, gossips bool) (*member, error) {
+func open(ctx context.Context, dir string, shards int, addresses map[string]string, gossips, leases bool) (*member, error) {
 	self, err := pki.Load(dir, time.Now())
 	if err != nil {
 		return nil, err
@@ -138,7 +139,7 @@ func open(ctx context.Context, dir string, shards int, addresses map[string]stri
 	}
 	m.host, err = consensus.Open(ctx, consensus.Config{
 		PeerID: self.ID, ClusterID: self.Cluster().ID, Dir: filepath.Join(dir, "store"), DataShards: shards,
-		Listen: l.Listen, Dial: l.Dial, Peers: func() []string { return ids }, Logger: quiet,
+		Listen: l.Listen, Dial: l.Dial, Peers: func() []string { return ids }, Logger: quiet, ReadLeases: leases,
 	})
 	if err != nil {
 		return nil, errors.Join(err, m.close())
