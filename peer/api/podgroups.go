@@ -14,13 +14,11 @@ import (
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/registry/rest"
 	serverstorage "k8s.io/apiserver/pkg/server/storage"
-	apiwarning "k8s.io/apiserver/pkg/warning"
 	"k8s.io/kubernetes/pkg/apis/batch"
 	"k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/kubernetes/pkg/apis/scheduling"
 	"k8s.io/kubernetes/pkg/controlplane"
 
-	"shoal/internal/warning"
 	"shoal/placement"
 )
 
@@ -43,7 +41,7 @@ func newPodGroups() *podGroups {
 }
 
 // Admit implements admission.MutationInterface.
-func (*podGroups) Admit(ctx context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
+func (*podGroups) Admit(_ context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
 	if a.GetSubresource() != "" {
 		return nil
 	}
@@ -63,11 +61,8 @@ func (*podGroups) Admit(ctx context.Context, a admission.Attributes, _ admission
 			})...)
 		}
 	case *batch.Job:
-		if o.Spec.Scheduling != nil { // only a warning, because deployed manifests may have such Jobs
-			apiwarning.AddWarning(ctx, "",
-				warning.WrongResult.Textf("spec.scheduling is dropped; create a PodGroup and name it in spec.template.spec.schedulingGroup"))
-		}
-		return nil
+		// An existing Job has lost the field, and its pods are scheduled already. Its manifest may be applied again, also by a rollback.
+		errs = unsupported(field.NewPath("spec"), map[string]bool{"scheduling": o.Spec.Scheduling != nil && a.GetOperation() == admission.Create})
 	default:
 		return nil
 	}
@@ -81,6 +76,7 @@ func (*podGroups) Admit(ctx context.Context, a admission.Attributes, _ admission
 func unsupported(path *field.Path, set map[string]bool) (errs field.ErrorList) {
 	const composite = "groups of groups are not supported"
 	for _, f := range []struct{ name, why string }{
+		{"scheduling", "not supported: create a PodGroup, and name it in spec.template.spec.schedulingGroup"},
 		{"schedulingConstraints", "not supported: give the pods a required podAffinity to each other, with that topologyKey"},
 		{"resourceClaims", "not supported: name one ResourceClaim in each of the pods"},
 		{"preemptionPolicy", "not supported: the policy of the pods' priority class applies"},

@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -45,6 +46,14 @@ func TestPodGroupsAreServed(t *testing.T) {
 		kubectlFails(t, workloadWith(more), []string{"spec.podGroupTemplates[0]." + field, "not supported"}, create...)
 	}
 	kubectlFails(t, podGroup("more", ", preemptionPolicy: Never"), []string{"spec.preemptionPolicy", "not supported"}, create...)
+
+	// Upstream would drop the field, and start the Job's pods one by one.
+	const job = "{apiVersion: batch/v1, kind: Job, metadata: {name: j}, spec: {%stemplate: {spec: {restartPolicy: Never, " +
+		"containers: [{name: c, image: i}]}}}}"
+	withGang := fmt.Sprintf(job, "scheduling: {}, ")
+	kubectlFails(t, withGang, []string{"spec.scheduling", "create a PodGroup"}, create...)
+	kubectl(t, fmt.Sprintf(job, ""), create...)
+	kubectl(t, withGang, "-n", "groups", "apply", "-f", "-")
 }
 
 // TestAPreemptedPodMarksItsGroup: the group is marked if its pods are disrupted together, however many of them one transaction deletes.
