@@ -94,8 +94,8 @@ func runBackupJob(ctx context.Context, program, dataDir string, job adminapi.Bac
 	_ = os.WriteFile("/proc/"+strconv.Itoa(child.Process.Pid)+"/oom_score_adj", []byte("1000"), 0) // or it shares the peer's protection
 	reportLines(output, progress)
 	err = child.Wait()
-	warnings, failure, failed := strings.Cut("\n"+complaint.String(), "\npeer: ")
-	reportLines(strings.NewReader(strings.TrimSpace(warnings)), progress)
+	printed, failure, failed := strings.Cut("\n"+complaint.String(), "\npeer: ")
+	reportLines(strings.NewReader(strings.TrimSpace(printed)), progress)
 	if err != nil && failed {
 		return errors.New(strings.TrimSpace(failure))
 	}

@@ -91,9 +91,13 @@ func (b Service) SetTarget(ctx context.Context, to string, progress func(string)
 	if err == nil {
 		inspecting, cancel := context.WithTimeout(checking, targetTimeout/2)
 		defer cancel()
-		for _, text := range serving.Scheduler.Inspect(inspecting, to) {
+		var warnings []string
+		warnings, err = serving.Scheduler.Inspect(inspecting, to)
+		for _, text := range warnings {
 			progress(warning.Relayed.Linef("%s", text))
 		}
+	}
+	if err == nil {
 		err = serving.Scheduler.Mark(checking, to)
 	}
 	if err != nil {

@@ -35,7 +35,7 @@ func TestInspectionOfABucket(t *testing.T) {
 		"another prefix":      {versioned, rule("Enabled", "theirs/", noncurrent), "", "frees no space"},
 		"versions expire":     {versioned, rule("Enabled", "ours/", noncurrent), "", ""},
 		"volumes expire":      {versioned, rule("Enabled", "ours/volume-", noncurrent+current), "", ""},
-		"everything expires":  {versioned, rule("Enabled", "", noncurrent+current), "", "image blobs"},
+		"everything expires":  {versioned, rule("Enabled", "", noncurrent+current), "", "let no rule expire ours/blob-"},
 		"an archive":          {versioned, rule("Enabled", "", noncurrent+transition("STANDARD_IA")+transition("DEEP_ARCHIVE")), "", "DEEP_ARCHIVE"},
 		"a readable archive":  {versioned, rule("Enabled", "", noncurrent+transition("GLACIER_IR")), "", ""},
 		"another's archive":   {denied, rule("Enabled", "theirs/", transition("GLACIER")), "", ""},
@@ -57,7 +57,12 @@ func TestInspectionOfABucket(t *testing.T) {
 			fmt.Fprint(w, body)
 		}))
 		c := newCluster(t, "s3://backups/ours?region=r&endpoint="+server.URL)
-		warnings := c.Inspect(t.Context(), c.settings.To)
+		warnings, err := c.Inspect(t.Context(), c.settings.To)
+		if isRefused := name == "everything expires"; isRefused != (err != nil) {
+			t.Errorf("%s: the refusal is %v", name, err)
+		} else if isRefused {
+			warnings = append(warnings, err.Error())
+		}
 		if len(warnings) != min(len(test.want), 1) || !strings.Contains(fmt.Sprint(warnings), test.want) {
 			t.Errorf("%s: %q, want %q", name, warnings, test.want)
 		}

@@ -21,23 +21,25 @@ func (k *Scheduler) Mark(ctx context.Context, to string) error {
 	return k.Source.NoteBackup(ctx, func(s *backupplan.State) { s.Marked = to })
 }
 
-// Inspect returns warnings about a location that a user has chosen. It leaves the errors, and the test write to a new location, to Mark.
+// Inspect returns warnings about a location that a user has chosen, and an error if the location would damage backups.
+// It leaves the other errors, and the test write to a new location, to Mark.
 // A marked location that accepts no write gets only a warning: a full one must be set, so that the retention can free space.
-func (k *Scheduler) Inspect(ctx context.Context, to string) (warnings []string) {
+func (k *Scheduler) Inspect(ctx context.Context, to string) (warnings []string, err error) {
 	place, _, err := k.openDepot(ctx, to)
 	if err != nil {
-		return nil
+		return nil, nil
 	}
 	marked, err := target.IsMarked(ctx, place, k.Cluster)
 	if err != nil {
-		return nil
+		return nil, nil
 	}
 	if marked {
 		if err := target.WriteMarker(ctx, place, k.Cluster); err != nil {
 			warnings = append(warnings, warning.Failed.Textf("a test write failed, so backups will probably fail too: %v", err))
 		}
 	}
-	return append(warnings, target.CheckVersioning(ctx, place)...)
+	bucketWarnings, err := target.CheckVersioning(ctx, place)
+	return append(warnings, bucketWarnings...), err
 }
 
 // Open opens the cluster's location. Errors: target.ErrReplaced for a share that is not mounted, and others.

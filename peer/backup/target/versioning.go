@@ -3,6 +3,7 @@ package target
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -18,10 +19,11 @@ const versioningManual = " (peer help backup-restore versioning)"
 var readPrefixes = []string{BackupPrefix, ManifestPrefix, FilesPrefix, VolumePrefix, BlobPrefix}
 
 // CheckVersioning returns warnings about a bucket's versioning and lifecycle rules, as far as the keys may read them. A directory has none.
-func CheckVersioning(ctx context.Context, place Depot) (warnings []string) {
+// The error is for a rule that would damage backups.
+func CheckVersioning(ctx context.Context, place Depot) (warnings []string, err error) {
 	b, isBucket := place.(*bucket)
 	if !isBucket {
-		return nil
+		return nil, nil
 	}
 	versioning, err := b.client.GetBucketVersioning(ctx, b.Bucket)
 	if err == nil && !versioning.Enabled() {
@@ -30,13 +32,14 @@ func CheckVersioning(ctx context.Context, place Depot) (warnings []string) {
 	}
 	config, err := b.client.GetBucketLifecycle(ctx, b.Bucket)
 	if err != nil && minio.ToErrorResponse(err).Code != "NoSuchLifecycleConfiguration" {
-		return warnings
+		return warnings, nil
 	}
-	return append(warnings, lifecycleWarnings(cmp.Or(config, &lifecycle.Configuration{}).Rules, b.Prefix, versioning.Enabled())...)
+	ruleWarnings, err := checkLifecycle(cmp.Or(config, &lifecycle.Configuration{}).Rules, b.Prefix, versioning.Enabled())
+	return append(warnings, ruleWarnings...), err
 }
 
-// lifecycleWarnings judges the rules that apply to the files below a prefix.
-func lifecycleWarnings(rules []lifecycle.Rule, prefix string, versioned bool) (warnings []string) {
+// checkLifecycle judges the rules that apply to the files below a prefix.
+func checkLifecycle(rules []lifecycle.Rule, prefix string, versioned bool) (warnings []string, err error) {
 	var freesVersions, expiresBlobs bool
 	var archiveClass string
 	for _, rule := range rules {
@@ -57,12 +60,12 @@ func lifecycleWarnings(rules []lifecycle.Rule, prefix string, versioned bool) (w
 			warning.Cost.Textf("no lifecycle rule of the bucket expires noncurrent versions, so the retention frees no space"+versioningManual))
 	}
 	if expiresBlobs {
-		warnings = append(warnings,
-			warning.LostData.Textf("a lifecycle rule of the bucket expires the image blobs that newer backups still need"+versioningManual))
+		err = fmt.Errorf("a lifecycle rule of the bucket expires the image blobs that newer backups still need: let no rule expire %s"+
+			versioningManual, prefix+BlobPrefix)
 	}
 	if archiveClass != "" {
 		warnings = append(warnings, warning.Cost.Textf("a lifecycle rule of the bucket moves backup files to %s, from where no restore can read "+
 			"them, so newer backups must upload them again"+versioningManual, archiveClass))
 	}
-	return warnings
+	return warnings, err
 }
