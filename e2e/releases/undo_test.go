@@ -107,6 +107,7 @@ func (a *app) deleteNamespace() {
 	time.Sleep(2 * consensustest.Lag)
 	for _, resource := range []string{
 		"deployments", "jobs", "secrets", "configmaps", "services", "serviceaccounts", "persistentvolumeclaims", "roles", "rolebindings", "ingresses",
+		"pods",
 	} {
 		for _, object := range apitest.Must(a.resource(resource).List(a.Context(), metav1.ListOptions{}))(a.T).Items {
 			if resource == "jobs" {
@@ -198,6 +199,7 @@ func TestUndoRestoresANamespace(t *testing.T) {
 	_, err := a.PlanUndo(t.Context(), releaseapi.UndoRequest{})
 	a.wantError(err, "peer undo namespace/"+a.namespace)
 
+	a.AllowEmpty = true
 	a.undo(releaseapi.UndoRequest{Namespace: true}, "create secret/env", "job/migrate is not restored",
 		"persistentvolumeclaim/expired starts empty")
 	restored := apitest.Must(admin.CoreV1().Namespaces().Get(t.Context(), a.namespace, metav1.GetOptions{}))(t)

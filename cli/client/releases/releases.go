@@ -43,6 +43,8 @@ type Client struct {
 	// Origin and GitCommit, if set, are recorded with the revisions that Commit creates.
 	Origin    *releaseapi.Origin
 	GitCommit *releaseapi.GitCommit
+	// AllowEmpty is releaseapi.AllowEmptyParameter.
+	AllowEmpty bool
 	// JobTimeout is how long a commit waits for a running Job of the release, unless InterruptJobs is set. Out, if set, is told of the wait.
 	JobTimeout    time.Duration
 	InterruptJobs bool
@@ -173,6 +175,9 @@ func (c *Client) post(ctx context.Context, body any, dryRun bool, path ...string
 	}
 	if c.InterruptJobs {
 		request.Param(releaseapi.InterruptParameter, "true")
+	}
+	if c.AllowEmpty {
+		request.Param(releaseapi.AllowEmptyParameter, "true")
 	}
 	if dryRun {
 		request.Param("dryRun", metav1.DryRunAll)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"shoal/cli/client/compose/load"
@@ -23,7 +24,7 @@ type Command struct {
 	Preview    up.PreviewFlag `placeholder:"NAME" help:"A preview of this directory's Compose project."`
 	ToRevision int            `placeholder:"N" help:"Return a release to this good revision. Default: the last one with other manifests."`
 	Merge      bool           `help:"Restore a namespace although another one has its name now, and merge the two."`
-	Allow      []string       `enum:"interrupt-job" placeholder:"RISK" help:"interrupt-job: stop a running Job of the release, instead of waiting."`
+	Allow      []string       `enum:"empty-volume,interrupt-job" placeholder:"RISK" help:"Accept a risk that --yes does not: ${enum}."`
 	stdio.Consent
 	connect.Flags
 }
@@ -79,7 +80,7 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 	if err != nil {
 		return err
 	}
-	client.InterruptJobs = len(c.Allow) > 0
+	client.InterruptJobs = slices.Contains(c.Allow, "interrupt-job")
 	client.Out = std.Out
 	plan, err := client.PlanUndo(ctx, request)
 	if err != nil {
@@ -88,13 +89,15 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 	fmt.Fprintf(std.Out, "Cluster %s, namespace %s\n", stdio.Plain(location.Describe(ctx, cluster)), namespace)
 	releases.PrintPlan(std.Out, plan)
 	switch {
+	case plan.UpToDate && plan.Unrestored > 0 && !c.DryRun:
+		return unrestored(plan.Unrestored)
 	case plan.UpToDate:
 		fmt.Fprintln(std.Out, "There is nothing to undo.")
 		return nil
 	case c.DryRun:
 		return nil
 	}
-	if err := c.Confirm(ctx, std, "Undo?"); err != nil {
+	if client.AllowEmpty, err = c.confirm(ctx, std, plan); err != nil {
 		return err
 	}
 	result, err := client.CommitUndo(ctx, request, plan)
@@ -104,11 +107,30 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 	return report(ctx, client, plan, result, std)
 }
 
+// confirm asks about a plan, and reports whether claims may lack their data. --yes does not accept that, because scripts pass it on every run.
+func (c *Command) confirm(ctx context.Context, std stdio.Streams, plan *releaseapi.Result) (allowEmpty bool, err error) {
+	allowEmpty = slices.Contains(c.Allow, "empty-volume")
+	if len(plan.EmptyClaims) == 0 || allowEmpty {
+		return allowEmpty, c.Confirm(ctx, std, "Undo?")
+	}
+	claims := stdio.Plain(strings.Join(plan.EmptyClaims, ", "))
+	if !c.MayAsk(std) {
+		return false, fmt.Errorf("these claims would not get their data back: %s; first bring back a kept volume or a backup (`peer help undo`), "+
+			"or accept that with --allow empty-volume; nothing was changed", claims)
+	}
+	return true, c.Confirm(ctx, std, "Undo, WITHOUT the data of "+claims+"?")
+}
+
+func unrestored(count int) error {
+	return fmt.Errorf("%d objects were not restored: fix the causes above and run the command again", count)
+}
+
 func report(ctx context.Context, client *releases.Client, plan, result *releaseapi.Result, std stdio.Streams) error {
 	releases.PrintNewWarnings(std.Out, plan, result)
 	if result.Release == nil {
-		if missing := present(plan) - present(result); missing > 0 && len(result.Warnings) > 0 {
-			return fmt.Errorf("%d objects of the plan were not restored: fix the causes above and run the command again", missing)
+		// For 0.7: its peers do not count, so the result is compared with the plan.
+		if missing := max(result.Unrestored, present(plan)-present(result)); missing > 0 && len(result.Warnings) > 0 {
+			return unrestored(missing)
 		}
 		fmt.Fprintln(std.Out, "Done.")
 		return nil

@@ -220,7 +220,9 @@ func (s *session) collect(ctx context.Context, d *draft, all map[string]record.H
 		result.Release.Waiting = s.warnOfUnready(ctx, head)
 		return result, nil, nil
 	}
-	b.warnOfRisks(ctx, d, h)
+	if err := b.warnOfRisks(ctx, d, h); err != nil {
+		return nil, nil, err
+	}
 	if err := b.excuseUnready(ctx, d, h); err != nil {
 		return nil, nil, err
 	}

@@ -78,6 +78,7 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) (any, error) {
 		return nil, err
 	}
 	session.interruptsJobs = r.URL.Query().Get(releaseapi.InterruptParameter) == "true"
+	session.allowsEmpty = r.URL.Query().Get(releaseapi.AllowEmptyParameter) == "true" || r.URL.Query().Has("dryRun")
 	if info.Resource == releaseapi.Previews {
 		return session.servePreviews(w, r, info)
 	}

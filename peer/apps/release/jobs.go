@@ -39,7 +39,9 @@ func (s *session) checkJobs(ctx context.Context, d *draft, head *record.Record, 
 		case err != nil:
 			return err
 		case !isOnFirstAttempt(&job, pods.Items) || d.keepsRunning(job.Labels[composepod.ServiceLabel]):
-		case d.Remove || s.interruptsJobs:
+		case d.Remove:
+			s.warn(warning.Surprise, "%s is still running, and is interrupted", item.Ref)
+		case s.interruptsJobs:
 			s.warn(warning.Accepted, "%s is still running, and is interrupted", item.Ref)
 		case dryRun:
 			d.abandoned = d.abandoned[:len(d.abandoned)-1]

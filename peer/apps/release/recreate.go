@@ -18,6 +18,7 @@ import (
 	"shoal/peer/api/storage"
 	"shoal/peer/diagnose"
 	"shoal/peer/wire/imageapi"
+	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
 )
 
@@ -111,8 +112,19 @@ func (s *session) prepareClaim(ctx context.Context, v *version) error {
 		v.keepsUID = true
 	default:
 		unstructured.RemoveNestedField(v.Object.Object, "spec", "volumeName")
-		s.warn(warning.LostData, "%s starts empty: its volume %s was deleted or has another claim", v.Ref(), name)
+		return s.acceptEmpty(v.Ref(), "starts empty: its volume "+name+" was deleted or has another claim")
 	}
+	return nil
+}
+
+// acceptEmpty refuses a claim without its former data, unless the user has accepted that. Its service would look healthy, and its backups would
+// displace those that have the data. The commit checks it again, because a kept volume may expire after the plan.
+func (s *session) acceptEmpty(claim releaseapi.Ref, state string) error {
+	if !s.allowsEmpty {
+		return refuse("%s %s; accept that with `peer undo --allow empty-volume`", claim, state)
+	}
+	s.warn(warning.Accepted, "%s %s", claim, state)
+	s.emptyClaims = append(s.emptyClaims, claim.Name)
 	return nil
 }
 

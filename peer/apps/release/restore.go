@@ -113,6 +113,7 @@ func (s *session) restoreNamespace(ctx context.Context, request releaseapi.UndoR
 		}
 		created, err := s.recreateAll(ctx, wanted.objects, dryRun, exists || !dryRun)
 		result.Changes = append(result.Changes, created...)
+		result.Unrestored = len(wanted.objects) - len(created)
 		return err
 	})
 	result.UpToDate = !writes(result.Changes) && len(wanted.records) == 0
@@ -265,7 +266,7 @@ func (s *session) recreateAll(ctx context.Context, objects []version, dryRun, re
 		case aborts(ctx, err):
 			return nil, err
 		case err != nil:
-			s.warn(warning.WrongResult, "%s cannot be restored: %v", v.Ref(), err)
+			s.warn(warning.Failed, "%s cannot be restored: %v", v.Ref(), err)
 		default:
 			changes = append(changes, *change)
 		}
@@ -280,8 +281,11 @@ func (s *session) restoreExisting(ctx context.Context, v version, live *unstruct
 	}
 	name, _, _ := unstructured.NestedString(live.Object, "spec", "volumeName")
 	if v.Kind() == manifest.Claim && name != v.Text("spec", "volumeName") {
-		s.warn(warning.LostData, "%s exists again without its old volume; if that volume is kept, save the new claim's files with `peer volume "+
-			"export`, then delete the claim and restore again", v.Ref())
+		err := s.acceptEmpty(v.Ref(), "exists again without its old volume; if that volume is kept, save the new claim's files with "+
+			"`peer volume export`, then delete the claim and restore again")
+		if err != nil {
+			return nil, err
+		}
 	}
 	return &releaseapi.Change{Ref: v.Ref(), Action: releaseapi.Unchanged}, nil
 }

@@ -16,12 +16,12 @@ import (
 )
 
 // warnOfRisks names what a rollback or an undo cannot revert.
-func (b *batch) warnOfRisks(ctx context.Context, d *draft, h record.History) {
+func (b *batch) warnOfRisks(ctx context.Context, d *draft, h record.History) error {
 	if head := h.Head(); head != nil && !head.State.Final() {
 		b.warn(warning.Surprise, "revision %d by %s is still in progress, and this one supersedes it", head.Revision, head.Sender.Username)
 	}
 	if d.storeVariables != nil { // no version changes
-		return
+		return nil
 	}
 	good := h.At(h.Good())
 	var written []writers.Target
@@ -36,7 +36,9 @@ func (b *batch) warnOfRisks(ctx context.Context, d *draft, h record.History) {
 		data := dataOf(o)
 		switch {
 		case d.reverting && o.Kind() == manifest.Claim && action == releaseapi.Create:
-			b.warn(warning.LostData, "%s was deleted, and starts empty", o.Ref())
+			if err := b.acceptEmpty(o.Ref(), "was deleted, and starts empty"); err != nil {
+				return err
+			}
 		case d.reverting && data != "" && (restarts || action == releaseapi.Create):
 			untouched := func(t writers.Target) bool { return !slices.ContainsFunc(written, t.Overlaps) }
 			if shared := slices.DeleteFunc(manifest.HoldingsOf(o).Targets, untouched); len(shared) > 0 {
@@ -53,6 +55,7 @@ func (b *batch) warnOfRisks(ctx context.Context, d *draft, h record.History) {
 			b.warnOfMissingConfig(ctx, o, b.changes)
 		}
 	}
+	return nil
 }
 
 // presentTargets returns what the long-running workloads of the applied revision write to.

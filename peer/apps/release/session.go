@@ -40,6 +40,9 @@ type session struct {
 	reverted []manifest.Object
 	// interruptsJobs is releaseapi.InterruptParameter.
 	interruptsJobs bool
+	// allowsEmpty is set by releaseapi.AllowEmptyParameter, and for a plan. emptyClaims are those of the current attempt.
+	allowsEmpty bool
+	emptyClaims []string
 	// warnings are those of the current attempt, including the API's. subject prefixes the API's.
 	warnings []string
 	subject  string
@@ -149,6 +152,7 @@ const maxAttempts = 10
 func (s *session) repeat(ctx context.Context, attempt func() (*releaseapi.Result, error)) (*releaseapi.Result, error) {
 	for n := 1; ; n++ {
 		s.warnings = nil
+		s.emptyClaims = nil
 		s.claims = nil
 		s.sets = nil
 		s.reverted = nil
@@ -156,6 +160,7 @@ func (s *session) repeat(ctx context.Context, attempt func() (*releaseapi.Result
 		switch {
 		case err == nil:
 			result.Warnings = s.warnings
+			result.EmptyClaims = s.emptyClaims
 			return result, nil
 		case errors.Is(err, errOutdated):
 			return nil, refusal(http.StatusConflict, metav1.StatusReasonConflict, "%v", err)

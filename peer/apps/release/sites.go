@@ -19,14 +19,16 @@ import (
 	"shoal/placement"
 )
 
-// sites reveals nothing that a visitor of the gateway could not see, apart from the names of nodes.
+// sites reveals nothing that a visitor of the gateway could not see, apart from the names of nodes, and whether any proxy is trusted.
 func (s *Service) sites(ctx context.Context, nodes []corev1.Node) (*releaseapi.Sites, error) {
 	domain, noDomain := setting.URLDomain.Get(ctx, s.Records)
 	email, noEmail := setting.ACMEEmail.Get(ctx, s.Records)
-	if err := errors.Join(noDomain, noEmail); err != nil {
+	trusted, noTrusted := setting.TrustedProxies.Get(ctx, s.Records)
+	balancers, noBalancers := setting.ProxyProtocol.Get(ctx, s.Records)
+	if err := errors.Join(noDomain, noEmail, noTrusted, noBalancers); err != nil {
 		return nil, err
 	}
-	sites := &releaseapi.Sites{Domain: domain, ACME: email != "", Gateways: gatewaysOf(nodes)}
+	sites := &releaseapi.Sites{Domain: domain, ACME: email != "", Gateways: gatewaysOf(nodes), TrustsProxies: new(len(trusted)+len(balancers) > 0)}
 	bounded, cancel := context.WithTimeout(ctx, foreignTimeout)
 	defer cancel()
 	certificate, err := s.defaultCertificate(bounded)

@@ -43,7 +43,7 @@ func (s *session) checkSpace(ctx context.Context, d *draft) error {
 		grows := volume != nil && size > live.Spec.Resources.Requests.Storage().Value()
 		if pv != nil && !grows {
 			if text := s.deliveryWarning(ctx, pv, deliverySize(live, &claim)); text != "" {
-				s.warn(warning.LostData, "%s %s", o.Ref(), text)
+				s.warn(warning.Unavailable, "%s %s", o.Ref(), text)
 			}
 		}
 		if d.reverting || !grows && (live != nil || !s.isReplicatedComposeClaim(ctx, &claim)) {

@@ -44,6 +44,9 @@ type Sites struct {
 	DefaultNames   []string  `json:"defaultNames,omitempty"`
 	DefaultUnknown bool      `json:"defaultUnknown,omitempty"`
 	Gateways       []Gateway `json:"gateways,omitempty"`
+	// TrustsProxies says whether trusted-proxies or proxy-protocol is set.
+	// For 0.7: its peers leave it nil.
+	TrustsProxies *bool `json:"trustsProxies,omitempty"`
 }
 
 // DefaultCovers reports whether the default certificate is valid for a hostname.

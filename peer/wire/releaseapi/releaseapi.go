@@ -160,6 +160,10 @@ const (
 	InterruptParameter = "interruptJobs"
 )
 
+// AllowEmptyParameter, set to "true", lets an undo put workloads on claims that lack their former data. A plan says in Result.EmptyClaims
+// whether its commit needs that.
+const AllowEmptyParameter = "allowEmpty"
+
 // LevelParameter has the protocol level of the client that sends a POST. Manifests and removals are refused without it.
 const LevelParameter = "level"
 
@@ -257,6 +261,10 @@ type Result struct {
 	Base     string   `json:"base"`
 	Changes  []Change `json:"changes"`
 	Warnings []string `json:"warnings,omitempty"`
+	// EmptyClaims are the names of the claims to which an undo cannot give their data back.
+	EmptyClaims []string `json:"emptyClaims,omitempty"`
+	// Unrestored counts the objects of a deleted namespace that the API refuses. Warnings have the causes.
+	Unrestored int `json:"unrestored,omitempty"`
 	// UpToDate is set if there is nothing to write, not even a record. Release is the current revision then, which may still be Progressing.
 	UpToDate bool `json:"upToDate,omitempty"`
 	// Release is the committed revision. It is nil in other plans, and after an undo that concerns no release.

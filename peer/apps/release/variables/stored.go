@@ -182,6 +182,6 @@ func Unused(names []string) string {
 
 // Contradicted is the warning about stored variables for which a service gets the value of an env file.
 func Contradicted(service, file string, names []string) string {
-	return warning.WrongResult.Textf("service %s gets %s from %s, and not the stored value; after `peer env import %[3]s`, stored variables replace "+
+	return warning.Surprise.Textf("service %s gets %s from %s, and not the stored value; after `peer env import %[3]s`, stored variables replace "+
 		"that file's", service, strings.Join(names, ", "), file)
 }

@@ -73,7 +73,9 @@ export type Image = {
 
 export type Undo = { method: string; path: string; body?: { metadata?: { name?: string } } };
 export type UndoRequest = { label: string; path: string; body: object };
-export type ReleaseResult = { summary?: string; base?: string; warnings?: string[]; upToDate?: boolean; changes?: ReleaseChange[] | null };
+export type ReleaseResult = {
+  summary?: string; base?: string; warnings?: string[]; emptyClaims?: string[]; upToDate?: boolean; changes?: ReleaseChange[] | null;
+};
 export type Variable = { name: string; value?: string; services?: string[]; pending?: boolean; fixed?: string[] };
 export type Variables = { variables?: Variable[] | null; unknown?: string; warnings?: string[] };
 export type Change = {

@@ -40,7 +40,9 @@ export async function planOf({ undo, undoRequest }: Pick<Change, "undo" | "undoR
     throw error;
   }
   const writes = undo && undo.method !== "POST" && !plan.upToDate ? [writeOf(undo)] : [];
-  return { writes, transaction: transactionOf(plan, (base) => postRelease(undoRequest.path, { ...undoRequest.body, base })) };
+  // The dialog shows a warning for each such claim. One whose volume expires later is refused.
+  const path = withQuery(undoRequest.path, { allowEmpty: plan.emptyClaims?.length ? "true" : "" });
+  return { writes, transaction: transactionOf(plan, (base) => postRelease(path, { ...undoRequest.body, base })) };
 }
 
 export function Changes() {
