@@ -102,7 +102,7 @@ func TestComposeNames(t *testing.T) {
 		})
 		wants(t, p.peer(t, 1, "up --yes"), "ingress controller serves 80/TCP", "--allow taken-port")
 		p.peer(t, 0, "up --yes --allow taken-port")
-		p.peer(t, 0, "up --yes")
+		wants(t, p.peer(t, 1, "up --yes"), "--allow taken-port")
 		polling.Until(t, often, soon, "the alerts name the pod", func(ctx context.Context) error {
 			out, _ := c.Peers[0].Command(ctx, "alerts", "list") // the output tells
 			if !strings.Contains(out, "Ingress shop/web is not served on port 80") || !strings.Contains(out, "Pod proxy/edge-") {

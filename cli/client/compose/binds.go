@@ -106,10 +106,13 @@ func (c *converter) explainRoot(s *service, root *dataRoot, v types.ServiceVolum
 		remedy = fmt.Sprintf("; --copy-data=all copies them before the claim exists, and `peer volume import %s --replace` afterwards", root.name)
 	}
 	switch hasFiles := local.Kind == Directory || local.Kind == File || local.Kind == Unreadable; {
+	case hasFiles && delivers && !local.fitsUpload() && s.getsFilesAt(v.Target):
+		c.refuse(key, fmt.Sprintf("if it holds data, set `x-shoal: {data: [%s]}`; otherwise move the cause out of it, or copy it into the image",
+			v.Target), "the edits of %s cannot be delivered any more (%s)", name, local.obstacle())
 	case hasFiles && (!delivers || !local.fitsUpload()):
 		reason := ""
 		if !local.fitsUpload() {
-			reason = " (" + cmp.Or(local.Problem, fmt.Sprintf("they have more than %d MiB", MaxUploadSize>>20)) + ")"
+			reason = " (" + local.obstacle() + ")"
 		} else if !c.isDeclaredData(name) {
 			reason = fmt.Sprintf(" without `x-shoal: {sync: [%s]}`", v.Target)
 		}
@@ -117,7 +120,7 @@ func (c *converter) explainRoot(s *service, root *dataRoot, v types.ServiceVolum
 			remedy = ""
 		}
 		if !isNew || !c.MayCopyData || !local.IsDir {
-			c.warn(warning.WrongResult, key, "%s is stored in the claim %s; the files on this machine are not copied%s%s", name, claim, reason,
+			c.warn(warning.Surprise, key, "%s is stored in the claim %s; the files on this machine are not copied%s%s", name, claim, reason,
 				remedy)
 		}
 	case name != root.name:
@@ -130,6 +133,23 @@ func (c *converter) explainRoot(s *service, root *dataRoot, v types.ServiceVolum
 		c.warn(warning.Surprise, key, "%s continues with the data in the claim %s, whatever this machine has there; "+
 			"`peer volume import %[1]s --replace` replaces that data, and `peer down --all-volumes` deletes it", name, claim)
 	}
+}
+
+// obstacle says why a path does not fit an upload.
+func (p Path) obstacle() string {
+	return cmp.Or(p.Problem, fmt.Sprintf("they have more than %d MiB", MaxUploadSize>>20))
+}
+
+// getsFilesAt reports whether local files are delivered to a mount point of the deployed service.
+func (s *service) getsFilesAt(target string) bool {
+	if s.deployed == nil {
+		return false
+	}
+	mount, _ := mountAt(&s.deployed.Spec, target)
+	rules, _ := annotations.SyncRules(s.deployed.Annotations, &s.deployed.Spec) // this package wrote them
+	return slices.ContainsFunc(rules, func(r annotations.SyncRule) bool {
+		return r.From != "" && r.Volume == mount.Name && r.Path == mount.SubPath
+	})
 }
 
 // deliverOwner gives an empty directory its owner and mode. A machine that lacks the directory, as a fresh checkout does, changes neither.

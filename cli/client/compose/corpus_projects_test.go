@@ -24,6 +24,8 @@ type corpusProject struct {
 	Cluster compose.Cluster
 	// Warnings are parts of the warnings that a deployment by the role edit gets from this version.
 	Warnings []string
+	// Refusals are parts of the refusals that this version has for the project, also while it is deployed.
+	Refusals []string
 
 	name, text string
 }

@@ -65,9 +65,8 @@ func (p corpusProject) recorded(t *testing.T, conversion string) stored {
 	return objects
 }
 
-// deployOver converts a project in a cluster that has a release. Its pods are on the node a.
-func deployOver(t *testing.T, in compose.Input, old stored) (stored, *compose.Result) {
-	t.Helper()
+// convertOver converts a project in a cluster that has a release. Its pods are on the node a.
+func convertOver(in compose.Input, old stored) *compose.Result {
 	in.Cluster.Claims = slices.Clone(in.Cluster.Claims)
 	for _, object := range old {
 		switch o := object.(type) {
@@ -81,7 +80,13 @@ func deployOver(t *testing.T, in compose.Input, old stored) (stored, *compose.Re
 			in.Cluster.Workloads = append(in.Cluster.Workloads, workload)
 		}
 	}
-	result := compose.Convert(in)
+	return compose.Convert(in)
+}
+
+// deployOver is convertOver for a project that needs no consent.
+func deployOver(t *testing.T, in compose.Input, old stored) (stored, *compose.Result) {
+	t.Helper()
+	result := convertOver(in, old)
 	if err := result.Err(); err != nil || len(result.Losses)+len(result.Migrations) > 0 {
 		t.Fatalf("the deployment is refused, or needs consent: %v %v %v", err, result.Losses, result.Migrations)
 	}
@@ -155,6 +160,10 @@ func TestUnchangedProjectsStayUnchanged(t *testing.T) {
 				old := project.recorded(t, conversion)
 				// With peers of version 0.6, every role knows what an administrator knows.
 				in := project.input(t, "admin")
+				if len(project.Refusals) > 0 {
+					wantRefusals(t, convertOver(in, old), project.Refusals...)
+					return
+				}
 				next, result := deployOver(t, in, old)
 				wantNoDisruption(t, old, next, in.Cluster.FreeServices)
 				if again, _ := deployOver(t, in, next); !equality.Semantic.DeepEqual(next, again) {
@@ -220,8 +229,13 @@ func TestChangedNetworkRunsTheJobs(t *testing.T) {
 
 func TestUncheckedKeysAreRefusedWhileTheyAreNew(t *testing.T) {
 	project := corpusProjectNamed(t, "unchecked")
-	err := compose.Convert(project.input(t, "admin")).Err()
-	for _, want := range append([]string{"/srv/data differs from node to node"}, project.Warnings[1:]...) {
+	wantRefusals(t, compose.Convert(project.input(t, "admin")), append(project.Refusals, "/srv/data differs from node to node")...)
+}
+
+func wantRefusals(t *testing.T, result *compose.Result, parts ...string) {
+	t.Helper()
+	err := result.Err()
+	for _, want := range parts {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("no refusal has %q: %v", want, err)
 		}

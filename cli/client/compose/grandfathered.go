@@ -2,26 +2,15 @@ package compose
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-
-	"shoal/internal/warning"
 )
 
-// A deployed service may lack a pin that it would get today, or fail a check: the cluster has changed since, or the conversion did not know
-// the nodes. Such a service is neither refused nor restarted. It gets a warning.
-
-// refuseNew refuses a key, or warns if the cluster already runs what the key asks for.
-func (c *converter) refuseNew(isDeployed bool, key, remedy, format string, args ...any) {
-	if isDeployed {
-		c.warn(warning.Unavailable, key, "%s; %s", fmt.Sprintf(format, args...), remedy)
-	} else {
-		c.refuse(key, remedy, format, args...)
-	}
-}
+// A deployed service may lack a pin that it would get today: the cluster has changed since, or the conversion did not know the nodes.
+// A pin that only helps its pods to start waits for the next restart, because a changed pod would also run the project's Jobs again.
+// No check depends on whether a service is deployed: what is refused for a new service is refused for a deployed one.
 
 // keepsImage reports whether a service is deployed with its present image. A new image restarts the service anyway.
 func (s *service) keepsImage() bool {
@@ -56,13 +45,6 @@ func (w *Workload) pin() string {
 	return ""
 }
 
-// hasArchitectures reports whether a service is deployed for exactly some architectures.
-func (s *service) hasArchitectures(wanted []string) bool {
-	return slices.ContainsFunc(s.deployed.requirements(corev1.LabelArchStable), func(r corev1.NodeSelectorRequirement) bool {
-		return r.Operator == corev1.NodeSelectorOpIn && slices.Equal(r.Values, wanted)
-	})
-}
-
 // ignoresArchitecture reports whether a service runs its present image without being kept to the image's architectures.
 func (s *service) ignoresArchitecture() bool {
 	constraints := strings.Count(strings.Join(s.deploy.Placement.Constraints, " "), "node.platform.arch")
@@ -75,14 +57,6 @@ func (s *service) hasHostPort(port corev1.ContainerPort) bool {
 		return false
 	}
 	return slices.ContainsFunc(s.deployed.Spec.Containers, func(old corev1.Container) bool { return slices.Contains(old.Ports, port) })
-}
-
-// hasPublicPort reports whether a service is deployed with a port on every node.
-func (c *converter) hasPublicPort(s *service, port corev1.ServicePort) bool {
-	old := c.namespaceService(s.name + publicSuffix)
-	return old != nil && old.Labels[ProjectLabel] == c.release && slices.ContainsFunc(old.Spec.Ports, func(other corev1.ServicePort) bool {
-		return other.Port == port.Port && other.Protocol == port.Protocol
-	})
 }
 
 // deployedUser returns the last workload of a service that mounts an entry of service.shared, or nil. It prefers the service itself.

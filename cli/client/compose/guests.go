@@ -17,12 +17,11 @@ func (c *converter) convertForGuest(s *service, node string) {
 	if !c.isGuest(node) {
 		return
 	}
-	isDeployed := s.deployed.pin() == node
 	if c.Cluster.NoGuests != "" {
-		c.refuseNew(isDeployed, s.key(""), "create the namespace if it is missing, and let it opt in, by default with the label shoal.io/guests=true",
+		c.refuse(s.key(""), "create the namespace if it is missing, and let it opt in, by default with the label shoal.io/guests=true",
 			"%s is a guest, and %s", node, c.Cluster.NoGuests)
 	}
-	if isDeployed && s.keepsImage() && len(s.deployed.Spec.Tolerations) == 0 {
+	if s.deployed.pin() == node && s.keepsImage() && len(s.deployed.Spec.Tolerations) == 0 {
 		c.warn(warning.Downtime, s.key(""), "until its image changes, the service's pod may be replaced while the guest %s is cut off", node)
 	} else {
 		// The pod can run nowhere else, so replacing it while the guest is cut off would only restart it.

@@ -41,7 +41,7 @@ func (c *converter) nodeNames() []string {
 func (c *converter) pin(s *service, key, node string) {
 	switch {
 	case c.Cluster.Nodes != nil && !slices.Contains(c.nodeNames(), node):
-		c.refuseNew(s.deployed.pin() == node, key, "name one of "+strings.Join(c.nodeNames(), ", "), "there is no node %s", node)
+		c.refuse(key, "name one of "+strings.Join(c.nodeNames(), ", "), "there is no node %s", node)
 	case s.node != "" && s.node != node:
 		c.refuse(key, "name one node", "the service must run on both %s and %s", s.node, node)
 	}
@@ -138,8 +138,7 @@ func (c *converter) convertPlatform(s *service) {
 	}
 	names := strings.Join(wanted, " or ")
 	if fitting == 0 && len(c.Cluster.Nodes) > 0 {
-		isDeployed := s.hasArchitectures(wanted) || s.Platform == "" && s.keepsImage()
-		c.refuseNew(isDeployed, key, "use an image for "+c.Cluster.Nodes[0].Architecture, "no node has the architecture %s", names)
+		c.refuse(key, "use an image for "+c.Cluster.Nodes[0].Architecture, "no node has the architecture %s", names)
 	}
 	switch {
 	case s.Platform == "" && fitting == len(c.Cluster.Nodes):

@@ -54,17 +54,19 @@ func (c *converter) checkPorts(s *service) {
 		if conflict := c.conflictOn(port, id); conflict.message != "" {
 			report(conflict)
 		} else if isWebPort(id) {
-			c.warn(warning.Unavailable, key, "while this service has %s, no Ingress is served on that port; x-shoal.url shares it", id)
+			c.warnOfWebPort(s, id)
 		}
 	}
 	for _, port := range s.public {
 		if c.Cluster.AddressPool { // the Service then has an address of its own
 			break
 		}
-		blocksOwnRoutes := isWebPort(portID(port.Port, port.Protocol)) && c.needsGateway()
-		check(port.Port, port.Protocol, func(conflict portConflict) {
-			c.refuseNew(c.hasPublicPort(s, port) && !blocksOwnRoutes, key, conflict.remedy, "%s", conflict.message)
-		})
+		id := portID(port.Port, port.Protocol)
+		if isWebPort(id) && !c.needsGateway() && c.holdsPort(s, port) { // a later Ingress of another project must not stop this one
+			c.warnOfWebPort(s, id)
+			continue
+		}
+		check(port.Port, port.Protocol, func(conflict portConflict) { c.refuse(key, conflict.remedy, "%s", conflict.message) })
 	}
 	if c.isGuest(s.node) {
 		return
@@ -84,6 +86,17 @@ func (c *converter) checkPorts(s *service) {
 	}
 }
 
+func (c *converter) warnOfWebPort(s *service, id string) {
+	c.warn(warning.Unavailable, s.key("ports"), "while this service has %s, no Ingress is served on that port; x-shoal.url shares it", id)
+}
+
+// holdsPort reports whether the cluster has given a port on every node to a service.
+func (c *converter) holdsPort(s *service, port corev1.ServicePort) bool {
+	old := c.namespaceService(s.name + publicSuffix)
+	return old != nil && old.Labels[ProjectLabel] == c.release && len(old.Status.LoadBalancer.Ingress) > 0 &&
+		slices.ContainsFunc(old.Spec.Ports, func(other corev1.ServicePort) bool { return other.Port == port.Port && other.Protocol == port.Protocol })
+}
+
 // isOnNodeAddress reports whether a host port may be on an address with the gateway and the LoadBalancer ports.
 func (c *converter) isOnNodeAddress(hostIP string) bool {
 	address, err := netip.ParseAddr(hostIP)
@@ -91,14 +104,17 @@ func (c *converter) isOnNodeAddress(hostIP string) bool {
 		(c.Cluster.Nodes == nil || slices.ContainsFunc(c.Cluster.Nodes, func(n Node) bool { return slices.Contains(n.Addresses, hostIP) }))
 }
 
-// reportHostPort refuses only a new port that displaces something. A deployed port gets a warning.
+// reportHostPort refuses a port that displaces something.
 func (c *converter) reportHostPort(s *service, port corev1.ContainerPort, conflict portConflict) {
 	key := s.key("ports")
 	switch {
 	case !conflict.displaces:
 		c.warn(warning.Unavailable, key, "%s; while the host uses the port, its traffic does not reach this service", conflict.message)
-	case c.MayDisplace || c.isDeployedPort(port) || port.HostIP != "" && c.Cluster.Nodes == nil:
-		c.warn(warning.WrongResult, key, "%s; on its node, this service gets those requests instead: %s", conflict.message, conflict.remedy)
+	case c.MayDisplace:
+		c.warn(warning.Accepted, key, "%s; on its node, this service gets those requests instead: %s", conflict.message, conflict.remedy)
+	case port.HostIP != "" && c.Cluster.Nodes == nil:
+		c.warn(warning.Incomplete, key, "%s; the nodes are unknown, so it was not checked that %s is not one's own address", conflict.message,
+			port.HostIP)
 	default:
 		c.refuse(key, conflict.remedy+"; --allow "+RiskTakenPort+" overrides that",
 			"%s; on its node, this service would get those requests instead", conflict.message)

@@ -32,7 +32,7 @@ func TestPortConflicts(t *testing.T) {
 		{name: "an address", compose: publish(`"192.0.2.1:80:80"`), cluster: cluster, refusals: gateway},
 		{name: "another project's port", compose: onHost("5432"), cluster: cluster, refusals: []string{"taken by Service infra/db-public"}},
 		{name: "a pool does not move a host port", compose: onHost("80"), cluster: pooled, refusals: gateway},
-		{name: "deployed", compose: onHost("80"), cluster: deployedOn(""), remarks: []string{"gets those requests instead"}},
+		{name: "deployed", compose: onHost("80"), cluster: deployedOn(""), refusals: []string{"--allow taken-port"}},
 		{name: "deployed only on loopback", compose: onHost("80"), cluster: deployedOn("127.0.0.1"), refusals: gateway},
 		{name: "loopback", compose: publish(`"127.0.0.1:80:80"`), cluster: cluster},
 		{name: "UDP", compose: publish("{target: 443, published: 443, protocol: udp, mode: host}"), cluster: cluster},

@@ -161,18 +161,15 @@ func (c *converter) publishOnNode(s *service, address netip.Addr, id string, por
 // pinToAddress keeps a service on the node that has the address of one of its ports.
 func (c *converter) pinToAddress(s *service, port corev1.ContainerPort) {
 	key := s.key("ports")
-	isDeployed := s.hasHostPort(port)
 	i := slices.IndexFunc(c.Cluster.Nodes, func(n Node) bool { return slices.Contains(n.Addresses, port.HostIP) })
 	switch {
-	case i >= 0 && isDeployed && s.deployed.pin() != c.Cluster.Nodes[i].Name:
+	case i >= 0 && s.hasHostPort(port) && s.deployed.pin() != c.Cluster.Nodes[i].Name:
 		c.warn(warning.Unavailable, key, "only the node %s has the address %s, but the service is not kept there%s; name that node in x-shoal.host",
 			c.Cluster.Nodes[i].Name, port.HostIP, s.deployed.whereabouts())
 	case i >= 0:
 		c.pin(s, key, c.Cluster.Nodes[i].Name)
 	case c.Cluster.Nodes != nil && s.shoal.Host == "":
-		// Without its pin, a deployed service would restart on any node.
-		c.refuseNew(isDeployed && s.deployed.pin() == "", key, "remove the address, or name its node in x-shoal.host",
-			"no node lists the address %s", port.HostIP)
+		c.refuse(key, "remove the address, or name its node in x-shoal.host", "no node lists the address %s", port.HostIP)
 	}
 }
 

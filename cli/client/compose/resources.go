@@ -9,7 +9,6 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	"k8s.io/utils/ptr"
 
 	"shoal/internal/warning"
 )
@@ -114,9 +113,7 @@ func (c *converter) convertRuntime(s *service, runtime string) {
 	}
 	class := Name(runtime)
 	if c.Cluster.RuntimeClasses != nil && !slices.Contains(c.Cluster.RuntimeClasses, class) {
-		isDeployed := s.deployed != nil && ptr.Deref(s.deployed.Spec.RuntimeClassName, "") == class
-		c.refuseNew(isDeployed, s.key("runtime"), "install the runtime on the nodes, and create the RuntimeClass",
-			"there is no RuntimeClass %s", class)
+		c.refuse(s.key("runtime"), "install the runtime on the nodes, and create the RuntimeClass", "there is no RuntimeClass %s", class)
 	}
 	s.pod.Spec.RuntimeClassName = &class
 }

@@ -97,7 +97,7 @@ func (c *converter) checkTraefik(p proxy) {
 		case !understoodOption.MatchString(name) && (!switchOption.MatchString(name) || !isTrue(value)):
 			opaque = append(opaque, name)
 		case strings.Contains(name, ".forwardedheaders.trustedips"), strings.HasSuffix(name, ".forwardedheaders.insecure") && isTrue(value):
-			c.warn(warning.WrongResult, IngressKey, "ignored: forwardedHeaders of %s; the setting trusted-proxies replaces it", p.Name)
+			c.checkTrustedProxies(p)
 		case strings.Contains(name, ".acme.dnschallenge"):
 			c.warn(warning.Unavailable, IngressKey,
 				"ignored: dnsChallenge of %s; set acme-email, and configure DNS-01 for the cluster: peer help tls", p.Name)
@@ -107,6 +107,20 @@ func (c *converter) checkTraefik(p proxy) {
 		c.warn(warning.Incomplete, IngressKey, "ignored: the filtered access log of %s; x-shoal.access_log logs all requests of a service", p.Name)
 	}
 	c.refuseOpaque(p, opaque)
+}
+
+// checkTrustedProxies refuses a proxy that trusts a CDN or a load balancer, while the cluster trusts none. The services would take that one's
+// address for the visitor's.
+func (c *converter) checkTrustedProxies(p proxy) {
+	switch sites := c.Cluster.Sites; {
+	case sites == nil || sites.TrustsProxies == nil:
+		c.warn(warning.Incomplete, IngressKey, "ignored: forwardedHeaders of %s; the setting trusted-proxies replaces it", p.Name)
+	case *sites.TrustsProxies:
+		c.note(IngressKey, "ignored: forwardedHeaders of %s; the setting trusted-proxies replaces it", p.Name)
+	default:
+		c.refuse(IngressKey, "run `peer set trusted-proxies CIDRS`, or remove the option if visitors reach the nodes directly",
+			"%s has forwardedHeaders, but the cluster trusts no proxy, so services would see a proxy's address instead of the visitor's", p.Name)
+	}
 }
 
 // isHarmlessToTraefik reports whether a mount holds certificates or logs, and is no place where Traefik looks for traefik.yml on its own.

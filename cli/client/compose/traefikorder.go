@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"slices"
 	"strings"
-
-	"shoal/internal/warning"
 )
 
 // Traefik gives a request to the router with the longest rule on its entry point. The gateway gives it to the most specific route, on both
-// ports. This file finds the requests for which that difference would widen access.
+// ports. This file finds the requests for which that difference would widen access, or lead to another service.
 
 // traefikRule is one alternative of a router's rule.
 type traefikRule struct {
@@ -124,7 +122,10 @@ func (c *converter) compareWithTraefik(rules, served []*traefikRule) {
 	}
 }
 
-// compareRequest refuses a route that serves a request to more clients than Traefik, or over plain HTTP where Traefik does not.
+const orderRemedy = "give both routers the same hostnames and entry points, so that the longer path has the longer rule"
+
+// compareRequest refuses a route that serves a request to more clients than Traefik, or over plain HTTP where Traefik does not. It also refuses
+// one whose own path Traefik gives to another service.
 func (c *converter) compareRequest(rules []*traefikRule, ours *traefikRule, host, path string) {
 	overHTTP := winners(rules, func(r *traefikRule) bool { return r.http && r.matches(host, path) })
 	overHTTPS := winners(rules, func(r *traefikRule) bool { return r.https && r.matches(host, path) })
@@ -141,8 +142,8 @@ func (c *converter) compareRequest(rules []*traefikRule, ours *traefikRule, host
 	if plainOK || ours.tlsOnly && secureOK {
 		if all := slices.Concat(overHTTP, overHTTPS); path == ours.path &&
 			!slices.ContainsFunc(all, func(r *traefikRule) bool { return r.service == ours.service }) {
-			c.warn(warning.WrongResult, ours.key, "router %s gets its requests, although Traefik prefers the longer rule of router %s", ours.router,
-				all[0].router)
+			c.refuseRoutes(ours.key, "remove the router, or "+orderRemedy,
+				"router %s would get its requests, although Traefik prefers the longer rule of router %s", ours.router, all[0].router)
 		}
 		return
 	}
@@ -150,7 +151,7 @@ func (c *converter) compareRequest(rules []*traefikRule, ours *traefikRule, host
 	if ours.tlsOnly {
 		guard = cmp.Or(secureGuard, guard)
 	}
-	remedy := "give both routers the same hostnames and entry points, so that the longer path has the longer rule"
+	remedy := orderRemedy
 	if guard.service == nil {
 		remedy = "remove the router " + guard.router + " from the proxy's labels, or restrict the service's router in the same way"
 	}

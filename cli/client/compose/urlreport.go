@@ -55,7 +55,7 @@ func (c *converter) checkOwner(u publicURL) bool {
 	case rival == "":
 		return true
 	case deployed:
-		c.warn(warning.Unavailable, u.key,
+		c.warn(warning.Incomplete, u.key,
 			"%s reaches this service only if this project had it first, because %s; `peer why URL` shows who gets the requests", address, rival)
 	case u.route.isStrict && !c.MayShareURL:
 		c.refuse(u.key, "use another hostname, or remove the host there; --allow "+RiskSameURL+" overrides that", "%s is taken: %s", u.site, rival)
@@ -70,12 +70,13 @@ func (c *converter) checkOwner(u publicURL) bool {
 func (c *converter) checkGatewayPort(u publicURL) bool {
 	id := portID(u.port(), corev1.ProtocolTCP)
 	if holder := c.Cluster.Ports[id]; holder != "" {
-		remedy := "in that project, replace the published port with x-shoal.url"
-		isAccepted := c.MayDisplace || c.hasDeployedHost(u.host)
-		if !isAccepted {
-			remedy += "; --allow " + RiskTakenPort + " overrides that"
+		const taken = "%s cannot be served, because %s is taken by Service %s, which gets the requests"
+		if c.MayDisplace {
+			c.warn(warning.Accepted, u.key, taken, u.site, id, holder)
+		} else {
+			c.refuse(u.key, "in that project, replace the published port with x-shoal.url; --allow "+RiskTakenPort+" overrides that",
+				taken, u.site, id, holder)
 		}
-		c.refuseNew(isAccepted, u.key, remedy, "%s cannot be served, because %s is taken by Service %s, which gets the requests", u.site, id, holder)
 		return false
 	}
 	if holder := c.Cluster.Ports[portID(httpPort, corev1.ProtocolTCP)]; holder != "" {
@@ -83,13 +84,6 @@ func (c *converter) checkGatewayPort(u publicURL) bool {
 			"%d/TCP is taken by Service %s, so http://%s does not lead here, and a CA cannot verify the hostname over HTTP", httpPort, holder, u.host)
 	}
 	return true
-}
-
-func (c *converter) hasDeployedHost(host string) bool {
-	return slices.ContainsFunc(c.Cluster.OwnIngresses, func(ingress networkingv1.Ingress) bool {
-		_, named := pathsAt(&ingress, host)
-		return named
-	})
 }
 
 // checkGateways finds the host ports and host processes on the URL's port. It only warns, because the nodes report them with a delay.

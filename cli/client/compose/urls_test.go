@@ -213,7 +213,7 @@ func TestPlanCallsOnlyServedURLsPublic(t *testing.T) {
 			compose: webWith(plain), want: "cannot be served", change: func(in *compose.Input) { holds("80/TCP")(in); in.MayDisplace = true },
 		},
 		"deployed": {
-			compose: webWith(plain), want: "cannot be served",
+			compose: webWith(plain), want: "--allow taken-port", refused: true,
 			change: func(in *compose.Input) { holds("80/TCP")(in); in.Cluster.OwnIngresses = deployed },
 		},
 		"a process of the host": {

@@ -182,11 +182,22 @@ func (c *converter) dependencies(s *service) []annotations.Dependency {
 			dependency.Kind = annotations.DaemonSet
 		}
 		if on.Condition == types.ServiceConditionHealthy && other.image.Reference != "" && other.container.ReadinessProbe == nil && !other.job {
-			c.warn(warning.WrongResult, s.key("depends_on."+name), "%s has no health check, so it counts as healthy as soon as it runs", name)
+			c.reportMissingHealthCheck(s, name, on.Required)
 		}
 		all = append(all, dependency)
 	}
 	return all
+}
+
+// reportMissingHealthCheck follows Docker, which fails unless the dependency is optional. Otherwise a migration would start before its database.
+func (c *converter) reportMissingHealthCheck(s *service, name string, required bool) {
+	key := s.key("depends_on." + name)
+	if required {
+		c.refuse(key, "give it a `healthcheck`, or write `condition: service_started`", "%s has no health check, so it is never known to be healthy",
+			name)
+	} else {
+		c.warn(warning.Ignored, key, "%s has no health check, so it counts as healthy as soon as it runs", name)
+	}
 }
 
 func (s *service) update() types.UpdateConfig {

@@ -251,15 +251,18 @@ func (v *Variables) Findings(scope Scope) (findings []compose.Finding) {
 // ineffective names the stored variables that no service gets, those that an env file contradicts, and those that choose an image instead of
 // the pipeline.
 func (v *Variables) ineffective(scope Scope) (findings []compose.Finding) {
-	warn := func(class warning.Class, key, message string) {
-		findings = append(findings, compose.Finding{Severity: compose.Warning, Key: key, Message: class.Textf("%s", message)})
+	warn := func(text string) {
+		findings = append(findings, compose.Finding{Severity: compose.Warning, Key: "variables", Message: text})
 	}
 	stored := v.options.Stored
 	for _, service := range v.deployed(scope) {
 		for _, u := range v.uses[service] {
 			if source := v.overridden[u.name]; u.key == "image" && source != "" && (source == FromShell || len(v.options.EnvFiles) > 0) {
-				warn(warning.WrongResult, "services."+service+".image", fmt.Sprintf("the image of the stored %s is deployed, and not the one that "+
-					"%s asks for; if each deployment chooses it, run `peer env unset %[1]s`", u.name, v.shortName(source)))
+				findings = append(findings, compose.Finding{
+					Severity: compose.Refusal, Key: "services." + service + ".image",
+					Message: fmt.Sprintf("the image of the stored %s would be deployed, not the one that %s asks for", u.name, v.shortName(source)),
+					Remedy:  fmt.Sprintf("if each deployment chooses it, run `peer env unset %s`; otherwise store it with `peer env set`", u.name),
+				})
 			}
 		}
 		environment := v.project.Services[service].Environment.ToMapping()
@@ -271,11 +274,11 @@ func (v *Variables) ineffective(scope Scope) (findings []compose.Finding) {
 			}
 		}
 		for _, file := range slices.Sorted(maps.Keys(contradicted)) {
-			warn(warning.Relayed, "variables", variables.Contradicted(service, file, contradicted[file]))
+			warn(variables.Contradicted(service, file, contradicted[file]))
 		}
 	}
 	if unused := v.unused(); len(unused) > 0 && !v.incomplete {
-		warn(warning.Relayed, "variables", variables.Unused(unused))
+		warn(variables.Unused(unused))
 	}
 	return findings
 }

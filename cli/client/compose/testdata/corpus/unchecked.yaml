@@ -1,4 +1,4 @@
-# A conversion that knows the cluster refuses each of these services while it is new.
+# A conversion that knows the cluster refuses each of these services although it is deployed.
 x-corpus:
   deployedBy: [0.5/edit, 0.6/edit, 0.7/edit]
   cluster:
@@ -8,8 +8,7 @@ x-corpus:
     peerPort: 7443
     gateway: true
     ports: {8080/TCP: blog/web-public}
-  warnings:
-    - /srv/data is on whichever node runs the pod, at present a;
+  refusals:
     - there is no node gone
     - no node has the architecture amd64
     - no node lists the address 198.51.100.1
