@@ -55,7 +55,7 @@ func printEmptyPlan(out io.Writer, plan *adminapi.EmptyPlan) {
 		fmt.Fprintf(out, "  %s (%s)\n", volume.Claim, volume.Name)
 	}
 	if slices.Contains(plan.Namespaces, metav1.NamespaceSystem) {
-		fmt.Fprintln(out, warning.Accepted.Sentencef("kube-system holds the list of revoked users, whose certificates become valid again. It also "+
+		fmt.Fprintln(out, warning.Inherent.Sentencef("kube-system holds the list of revoked users, whose certificates become valid again. It also "+
 			"holds join tokens,\nthe authentication settings, and the credentials for backups and notifications."))
 	}
 }

@@ -69,7 +69,8 @@ func (l *lifecycle) deployFromSecondCheckout() {
 	l.up()
 	l.inDirectory(clone, func() {
 		must(l.t, os.Remove(filepath.Join(clone, s.volume, "page")))
-		wants(l.t, l.succeeds("compose run --rm --entrypoint true %s", s.name), "another checkout", "not in "+s.volume+" on this machine")
+		out := l.succeeds("compose --allow deployed-files run --rm --entrypoint true %s", s.name)
+		wants(l.t, out, "another checkout", "not in "+s.volume+" on this machine")
 		l.wantFiles(s.name, s.target, "page=page photo.jpg=photo")
 		wants(l.t, l.succeeds("up --yes"), "deletes from the volume: "+s.volume+"/page", "as data: "+s.volume+"/photo.jpg")
 		l.wantFiles(s.name, s.target, "page= photo.jpg=photo")

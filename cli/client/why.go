@@ -346,12 +346,12 @@ func explanationTables(out io.Writer, e *answer.Explanation, scheduling bool) (t
 		tables = append(tables, pods)
 	}
 	if len(e.Warnings) > 0 {
-		warnings := stdio.NewTable(out, "RECENT WARNING", "LAST SEEN", "OBJECT", "MESSAGE")
+		events := stdio.NewTable(out, "RECENT WARNING", "LAST SEEN", "OBJECT", "MESSAGE")
 		for _, w := range e.Warnings {
-			warnings.Row(stdio.Plain(w.Reason), w.At.Local().Format(time.TimeOnly), stdio.Plain(strings.ToLower(w.About.Kind)+"/"+w.About.Name),
+			events.Row(stdio.Plain(w.Reason), w.At.Local().Format(time.TimeOnly), stdio.Plain(strings.ToLower(w.About.Kind)+"/"+w.About.Name),
 				stdio.Plain(w.Message))
 		}
-		tables = append(tables, warnings)
+		tables = append(tables, events)
 	}
 	return tables
 }

@@ -229,7 +229,7 @@ func (s Service) NodeDeletionWarnings(ctx context.Context, node string) (warning
 		warnings = append(warnings, warning.Incomplete.Textf("it is not known whether volumes have their data only on %s: %s", node, reason))
 	}
 	for _, f := range departure.Check(cluster, self.ID, departure.Leave).About(departure.LocalClaim, departure.LastReplica).With(departure.Refuse) {
-		warnings = append(warnings, warning.LostData.Textf("%s", f.Message))
+		warnings = append(warnings, warning.Unavailable.Textf("%s", f.Message))
 	}
 	return append(warnings, s.dnsWarnings(ctx, node, departure.Leave)...)
 }

@@ -62,11 +62,11 @@ func (v Verdict) About(reasons ...Reason) Verdict {
 }
 
 // Accept turns the findings of some reasons into warnings.
-func (v Verdict) Accept(reasons ...Reason) Verdict {
+func (v Verdict) Accept(allowed ...Reason) Verdict {
 	findings := slices.Clone(v.Findings)
 	for i := range findings {
-		if slices.Contains(reasons, findings[i].Reason) {
-			findings[i].Severity = Warn
+		if slices.Contains(allowed, findings[i].Reason) {
+			findings[i].Severity, findings[i].Message = Warn, warning.Accepted.Textf("%s", findings[i].Message)
 		}
 	}
 	return Verdict{Findings: findings}

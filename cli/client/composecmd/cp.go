@@ -164,7 +164,7 @@ func (c *cpCommand) download(ctx context.Context, p *project, pod *corev1.Pod, p
 	if c.Archive && os.Geteuid() == 0 {
 		owner = archive.KeepOwner
 	} else if c.Archive {
-		warning.WrongResult.Printf(std.Err, "--archive is ignored, because only root can keep the owners; copy to - for an archive that has them")
+		warning.Inherent.Printf(std.Err, "--archive is ignored, because only root can keep the owners; copy to - for an archive that has them")
 	}
 	return p.download(ctx, pod, "", request, func(tarball io.Reader) error {
 		return filecopy.Unpack(tarball, filecopy.Local{}, c.Destination, owner)

@@ -167,7 +167,8 @@ func (c *command) search(ctx context.Context, args []string, std stdio.Streams) 
 		return err
 	}
 	if !c.allNamespaces {
-		if options.Namespace, err = c.namespace(ctx, func(text string) { warning.Relayed.Printf(std.Err, "%s", text) }); err != nil {
+		warn := func(text string) { warning.Relayed.Printf(std.Err, "%s", text) }
+		if options.Namespace, err = c.namespace(ctx, warn); err != nil {
 			return err
 		}
 	}

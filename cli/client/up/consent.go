@@ -11,17 +11,20 @@ import (
 
 // The values of --allow.
 const (
+	riskDeployedFiles = "deployed-files"
 	riskEmptyVolume   = "empty-volume"
 	riskInterruptJob  = "interrupt-job"
 	riskOlderCommit   = "older-commit"
 	riskMigration     = "migration"
+	riskOtherBuild    = "other-build"
 	riskOtherOrigin   = "other-origin"
 	riskOtherCommit   = "other-commit"
 	riskUnsetVariable = "unset-variable"
 )
 
 // Risks lists the values of --allow, for the command line's variable ${risks}.
-const Risks = "empty-volume,interrupt-job,migration,older-commit,other-commit,other-origin,same-url,shared-resource,taken-port,unset-variable"
+const Risks = "deployed-files,empty-volume,interrupt-job,migration,older-commit,other-build,other-commit,other-origin,same-url," +
+	"shared-resource,taken-port,unset-variable"
 
 // consent asks about a risk to data, which --yes does not accept: scripts pass that flag on every run. remedy says how to avoid the risk.
 func (p *Project) consent(ctx context.Context, std stdio.Streams, risk, reason, remedy string) error {

@@ -43,6 +43,8 @@ type deliveries struct {
 	std     stdio.Streams
 	// oneOff is set for `peer compose run`, which deletes and reverts nothing.
 	oneOff bool
+	// accepted are the claims whose deployed files the one-off pod may see.
+	accepted []string
 }
 
 // planDeliveries gives the claims and the workloads of a release the order of its deliveries, and adds their deletions to the findings.
@@ -123,6 +125,18 @@ func (all *deliveries) warn(class warning.Class, key, message string) {
 	}
 }
 
+// acceptDeployedFiles asks before `peer compose run` starts on other files than this directory's: a migration would succeed with the old scripts.
+func (all *deliveries) acceptDeployedFiles(ctx context.Context, claim string) error {
+	if slices.Contains(all.accepted, claim) {
+		return nil
+	}
+	all.accepted = append(all.accepted, claim)
+	std := all.std
+	std.Out = std.Err
+	return all.images.flags.consent(ctx, std, riskDeployedFiles, fmt.Sprintf("the command sees the deployed files in the claim %s, not this "+
+		"directory's: they came from another checkout, which `run` never overwrites", claim), "deliver yours with `peer up`")
+}
+
 // blockSize is about the most that a file takes in a volume beyond its length, in bytes.
 const blockSize = 4 << 10
 
@@ -139,7 +153,7 @@ func (all *deliveries) offer(ctx context.Context, service string, use delivery.U
 		offer.Size = all.images.project.Paths[upload.source].Size + int64(len(names))*blockSize
 		if offer.Files, err = load.Classify(ctx, all.images.project.WorkingDir, upload.source, names); err != nil {
 			offer.Guessed = true
-			all.warn(warning.LostData, key, fmt.Sprintf("Git cannot tell which files of %s are data, so a new file that you delete leaves the "+
+			all.warn(warning.Surprise, key, fmt.Sprintf("Git cannot tell which files of %s are data, so a new file that you delete leaves the "+
 				"volume unless a service has written there: %v", upload.name, err))
 		}
 	case delivery.ImageOf(use.Source) != "": // deployed earlier, and not this machine's
@@ -153,9 +167,7 @@ func (all *deliveries) offer(ctx context.Context, service string, use delivery.U
 		all.recall(ctx, use, upload)
 	}
 	if differs && all.oneOff && all.planner.Last(use).Checkout != offer.Checkout {
-		warning.WrongResult.Printf(all.std.Err, "the command sees the deployed files in the claim %s, not this directory's: "+
-			"they came from another checkout, which `run` never overwrites; `peer up` delivers yours", use.Claim)
-		return nil
+		return all.acceptDeployedFiles(ctx, use.Claim)
 	}
 	deletions, kept := all.planner.Offer(use, offer).Lines(upload.name)
 	for _, line := range deletions {

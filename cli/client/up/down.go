@@ -157,8 +157,8 @@ func (c *DownCommand) request(ctx context.Context, std stdio.Streams, t *target)
 	request := releaseapi.Request{Remove: true, RemoveClaims: c.Volumes || c.AllVolumes, RemoveAllClaims: c.AllVolumes}
 	project, err := c.presentProject(ctx, t)
 	if err != nil && request.RemoveClaims {
-		warning.LostData.Printf(std.Out, "the deployed revision decides which volumes are deleted, because the files cannot be read: %s",
-			stdio.Plain(err.Error()))
+		return request, fmt.Errorf("the files say which volumes are deleted, and cannot be read: %w\n"+
+			"repair them, or go by the deployed revision with `-p %s` and no -f; nothing was changed", err, cmp.Or(t.id.Base, t.id.Name))
 	}
 	if t.id.Dir != "" {
 		if err := c.checkOrigin(ctx, std, t, cmp.Or(project, namedProject(t.id))); err != nil {

@@ -30,9 +30,9 @@ func (a *App) WithEdits(ctx context.Context, std stdio.Streams, services []strin
 	defer func() { _ = d.images.close() }() // only temporary files
 	edited, err := c.prepareEdits(ctx, std, a.Files, services, d)
 	if err != nil {
-		warning.WrongResult.Printf(std.Err, "edits of mounted files are not delivered: %s", stdio.Plain(err.Error()))
+		return d.withoutEdits(ctx, std, err, handle)
 	}
-	if err != nil || len(edited) == 0 {
+	if len(edited) == 0 {
 		return handle(nil)
 	}
 	if err := d.addSources(ctx); err != nil {
@@ -71,6 +71,18 @@ func (a *App) WithEdits(ctx context.Context, std stdio.Streams, services []strin
 		d.reportServices(ctx, std.Out)
 	}
 	return withHint(err, true)
+}
+
+// withoutEdits handles the services although their edits cannot be delivered, because a restart may be urgent. That is a failure only in the
+// directory that deployed them: Docker too restarts a container with the files of the directory that created it.
+func (t *target) withoutEdits(ctx context.Context, std stdio.Streams, cause error, handle func(edited []string) error) error {
+	const text = "edits of mounted files are not delivered"
+	deployed, err := t.releases.Get(ctx, t.release, 0)
+	if err == nil && deployed.Origin != nil && checkoutOf(deployed.Origin) == checkoutOf(t.releases.Origin) {
+		return errors.Join(handle(nil), fmt.Errorf(text+", so the services have their deployed files: %w", cause))
+	}
+	warning.Surprise.Printf(std.Err, text+": %s", stdio.Plain(cause.Error()))
+	return handle(nil)
 }
 
 // mountsLocalFiles reports whether one of the services may mount a path of this machine.

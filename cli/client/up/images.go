@@ -70,6 +70,8 @@ type imageSet struct {
 	pending []pendingPush
 	// packed are the uploads, by their references.
 	packed map[string]packedUpload
+	// unkept is why the spare pins were not saved.
+	unkept error
 }
 
 type pendingPush struct {

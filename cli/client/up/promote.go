@@ -91,7 +91,12 @@ func (c *Command) openPromotion(ctx context.Context, source *connect.Source, std
 	if err := c.checkPromotedCommit(ctx, std, d.checkout.commit, p); err != nil {
 		return nil, err
 	}
-	d.images.findings = append(d.images.findings, otherBuilds(ctx, options, from, d.images.project)...)
+	if keys := otherBuilds(ctx, options, from, d.images.project); len(keys) > 0 {
+		reason := fmt.Sprintf("%s: differs in %s, and the promoted image has the arguments of that build", strings.Join(keys, ", "), p.name)
+		if err := c.consent(ctx, std, riskOtherBuild, reason, "give both the same `build`, or build here without --images-from"); err != nil {
+			return nil, err
+		}
+	}
 	p.registry, err = images.New(from.cluster.Config)
 	return p, err
 }
@@ -129,8 +134,8 @@ func (c *Command) checkPromotedCommit(ctx context.Context, std stdio.Streams, ow
 	return nil
 }
 
-// otherBuilds warns of images that were built for the other copy alone. That copy's files may need variables which this machine lacks.
-func otherBuilds(ctx context.Context, options load.Options, from *target, project *compose.Project) (findings []compose.Finding) {
+// otherBuilds returns the keys of the builds that differ in the other copy. That copy's files may need variables which this machine lacks.
+func otherBuilds(ctx context.Context, options load.Options, from *target, project *compose.Project) (keys []string) {
 	options.Stage = from.id.Stage
 	options.Preview = nil
 	options.ModelOnly = true
@@ -142,13 +147,10 @@ func otherBuilds(ctx context.Context, options load.Options, from *target, projec
 	}
 	for _, name := range project.ServicesWithBuild() {
 		if build := other.Services[name].Build; build != nil && !reflect.DeepEqual(build, project.Services[name].Build) {
-			findings = append(findings, compose.Finding{
-				Severity: compose.Warning, Key: "services." + name + ".build",
-				Message: warning.WrongResult.Textf("differs in release %s, and the promoted image has the arguments of that build", from.release),
-			})
+			keys = append(keys, "services."+name+".build")
 		}
 	}
-	return findings
+	return keys
 }
 
 // followPromotion lets a service with both image and build pull if the other copy has pulled.

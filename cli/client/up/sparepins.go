@@ -16,7 +16,6 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"shoal/cli/client/compose"
-	"shoal/cli/client/stdio"
 	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
@@ -168,7 +167,7 @@ func (s *imageSet) spareAfter(release map[string]pinned, chosen bool) sparePins 
 	return after
 }
 
-// keepPins follows a successful command, so a failure is only a warning. released is set if the release has the next state.
+// keepPins follows a successful command, so a failure is left to checkSaved. released is set if the release has the next state.
 func (s *imageSet) keepPins(ctx context.Context, released bool) {
 	if s == nil || s.flags.DryRun {
 		return
@@ -178,7 +177,7 @@ func (s *imageSet) keepPins(ctx context.Context, released bool) {
 		release = s.next.Images
 	}
 	if err := s.target.writeSparePins(ctx, s.stored, s.spareAfter(release, false)); err != nil {
-		warning.WrongResult.Printf(s.std.Err, "a later command may use other images, because their pins were not saved: %s", stdio.Plain(err.Error()))
+		s.unkept = fmt.Errorf("a later command may use other images, because their pins were not saved: %w", err)
 	}
 }
 

@@ -95,6 +95,19 @@ func TestPinsActAsLocalTags(t *testing.T) {
 	deploys("after down --rmi all", fifth)
 }
 
+func TestUnsavedPinsFailTheCommand(t *testing.T) {
+	l, tag := newLaptop(t), otherRegistry(t, "")+"/app:1"
+	publish(tag, "amd64", "")
+	l.write("compose.yaml", `services: {app: {image: "`+tag+`"}}`)
+	d := &deployment{images: l.prepare(Command{CopyImages: copyNone, Docker: Docker{KeepOthers: true, oneOff: true}})}
+	must(d.images.resolve(t.Context()))
+	l.spare.Store(&corev1.ConfigMap{Data: map[string]string{sparePinsKey: "damaged"}})
+	d.images.keepPins(t.Context(), false)
+	if err := d.checkSaved(); err == nil || !strings.Contains(err.Error(), "their pins were not saved") {
+		t.Errorf("the error is %v", err)
+	}
+}
+
 func TestUpDeploysWhatBuildHasBuilt(t *testing.T) {
 	l := newLaptop(t)
 	l.useFakePodman()

@@ -14,7 +14,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
-	"shoal/cli/client/stdio"
 	"shoal/internal/rules/annotations"
 	"shoal/internal/sleep"
 	"shoal/internal/warning"
@@ -66,8 +65,7 @@ func stopStages(workloads []stoppable) (stages [][]stoppable) {
 func (t *target) stopDependents(ctx context.Context, out io.Writer, plan *releaseapi.Result) error {
 	workloads, err := t.stoppables(ctx, plan)
 	if apierrors.IsForbidden(err) {
-		warning.LostData.Printf(out, "all services stop at once, because their dependencies cannot be read: %s", stdio.Plain(err.Error()))
-		return nil
+		return fmt.Errorf("stopping the services in order needs the permission to get their workloads: %w", err)
 	} else if err != nil {
 		return err
 	}

@@ -72,6 +72,8 @@ type deployment struct {
 	// variables are those of a Compose project, and inputs, which may be nil, those of its last deployment.
 	variables *load.Variables
 	inputs    *inputs
+	// unrecorded is why the inputs of this deployment were not saved.
+	unrecorded error
 	// targets are compose.Result.Targets.
 	targets map[string]variables.Target
 	// moves are the new claims that may have data on this machine, and moveIn copies that of which the user has approved.
@@ -183,7 +185,7 @@ func (c *Command) execute(ctx context.Context, source *connect.Source, std stdio
 		again.CopyImages = copyNone
 		return again.execute(ctx, source, std)
 	}
-	return d, err
+	return d, cmp.Or(err, d.checkSaved())
 }
 
 func (c *Command) prepareManifests(ctx context.Context, source *connect.Source, std stdio.Streams, d *deployment) error {

@@ -3,6 +3,7 @@ package up
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -107,6 +108,9 @@ func (c *Command) checkVariables(ctx context.Context, std stdio.Streams, d *depl
 		findings[i].Message = c.Stage.InSuggestions(findings[i].Message)
 		findings[i].Remedy = c.Stage.InSuggestions(findings[i].Remedy)
 	}
+	if err := (&compose.Result{Findings: findings}).Err(); err != nil {
+		return nil, err
+	}
 	warn := func(class warning.Class, format string, args ...any) {
 		findings = append(findings, compose.Finding{Severity: compose.Warning, Key: "variables", Message: class.Textf(format, args...)})
 	}
@@ -121,7 +125,7 @@ func (c *Command) checkVariables(ctx context.Context, std stdio.Streams, d *depl
 	for _, was := range d.variables.Deviations(d.inputs.Selection, d.scope == nil) {
 		had := fmt.Sprintf("the %s %s from %s", was.Kind, strings.Join(was.Names, ", "), was.Source)
 		if !was.Missing {
-			warn(warning.WrongResult, "the last deployment had %s, and this one does not; `%s` selects them", had, was.Flags)
+			warn(warning.Surprise, "the last deployment had %s, and this one does not; `%s` selects them", had, was.Flags)
 			continue
 		}
 		lost = append(lost, had)
@@ -156,12 +160,13 @@ func (c *Command) importCommand() string {
 	return "peer env import"
 }
 
-// recordInputs follows a commit, so a failure is only a warning. Until the revision is good, the last variables stay listed: a rollback would
-// bring them back.
+// recordInputs follows a commit, so a failure is left to checkSaved. Until the revision is good, the last variables stay listed: a rollback
+// would bring them back.
 func (d *deployment) recordInputs(ctx context.Context, warnings io.Writer, isGood bool) {
 	if d.variables == nil {
 		return
 	}
+	d.unrecorded = nil
 	if err := d.recordUsages(ctx, isGood); err != nil {
 		warning.Unavailable.Printf(warnings, "`peer env set --deploy` may be refused, because the uses of the variables were not saved: %s",
 			stdio.Plain(err.Error()))
@@ -192,11 +197,22 @@ func (d *deployment) recordInputs(ctx context.Context, warnings io.Writer, isGoo
 		return
 	}
 	if err := d.writeInputs(ctx, next); err != nil {
-		warning.WrongResult.Printf(warnings, "a later deployment may lose variables unnoticed, because their names were not saved: %s",
-			stdio.Plain(err.Error()))
+		d.unrecorded = fmt.Errorf("a later deployment may lose variables unnoticed, because their names were not saved: %w", err)
 		return
 	}
 	d.inputs = &next
+}
+
+// checkSaved fails a command that has done its work, but could not save what protects the next one.
+func (d *deployment) checkSaved() error {
+	err := d.unrecorded
+	if d.images != nil {
+		err = errors.Join(err, d.images.unkept)
+	}
+	if err != nil {
+		return fmt.Errorf("%w\nthe deployed services are not affected: remove the cause, and run the command again", err)
+	}
+	return nil
 }
 
 // leaveVariables follows the removal of a release. Without its volumes, no data depends on the values of the last deployment.
