@@ -62,7 +62,7 @@ func (s faultService) isStateless() bool { return s.mount == onNothing || s.moun
 func (s faultService) staysOnItsNode() bool { return s.mount == onLocal || s.mount == onDirectory }
 
 // faultScript reports its start to the witness, under the name in $0. Like most servers, it exits with 0 when it is asked to stop.
-const faultScript = `trap 'exit 0' TERM; until wget -q -T 5 -O /dev/null $$WITNESS/$$0; do sleep 1; done; [ $$EXITS = true ] || { sleep 1d & wait; }`
+const faultScript = `trap 'exit 0' TERM; until timeout 20 wget -qO- $$WITNESS/$$0; do sleep 1; done; [ $$EXITS = true ] || { sleep 1d & wait; }`
 
 // faultCompose is the same file for both sides. Docker has no Jobs and no schedules, and ignores x-shoal.
 func faultCompose(registry string, services []faultService) string {

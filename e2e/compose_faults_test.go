@@ -45,7 +45,7 @@ func TestComposeFaultsAgreeWithDocker(t *testing.T) {
 		_, _, err = a.registry.Add("faults/"+name+":latest", image, 0, 0)
 		must(t, err)
 	}
-	witness := newStartWitness(t, c.Outside)
+	witness := newStartWitness(t, c)
 	play := func(name string, rounds []faultRound) bool {
 		return t.Run(name, func(t *testing.T) {
 			(&faultTrial{arena: a, t: t, name: name, witness: witness, victim: c.Peers[2], reported: map[string]bool{}}).play(rounds)
@@ -150,7 +150,7 @@ func (f *faultTrial) deploy(name string, services []faultService) {
 		return err
 	})
 	group.Go(func() error {
-		_, err := runProgram(t.Context(), f.Peers[0].Host, dirs[sideShoal], f.clientEnv(), f.binary, "up", "--yes")
+		_, err := runProgram(t.Context(), f.Peers[0].Host, dirs[sideShoal], f.clientEnv(), f.binary, "up", "--yes", "--timeout", (2 * soon).String())
 		return err
 	})
 	must(t, group.Wait())

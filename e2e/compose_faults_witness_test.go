@@ -14,7 +14,6 @@ import (
 	"sync"
 	"testing"
 
-	"shoal/sim/lab"
 	"shoal/sim/lab/faults"
 )
 
@@ -43,20 +42,11 @@ type containerStart struct {
 	err           error
 }
 
-func newStartWitness(t *testing.T, host *lab.Host) *startWitness {
+func newStartWitness(t *testing.T, c *cluster) *startWitness {
 	w := &startWitness{starts: map[witnessKey][]containerStart{}}
-	var listener net.Listener
-	address := hostAddress(t, host)
-	must(t, host.Do(func() (err error) {
-		listener, err = net.Listen("tcp", address+":0")
-		return err
-	}))
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{side}/{project}/{service}/{id}", w.report)
-	server := &http.Server{Handler: mux}
-	go server.Serve(listener) //nolint:errcheck // it ends with Close
-	t.Cleanup(func() { must(t, server.Close()) })
-	w.url = "http://" + listener.Addr().String()
+	w.url = "http://" + c.serveOutside(t, nil, mux)
 	return w
 }
 
