@@ -50,8 +50,9 @@ func TestClaimFillsDisk(t *testing.T) {
 	c := openClusterOf(t, lab.Config{Peers: 1}, faults.Config{Disk: 2 << 30})
 	peer, ns := c.Peers[0], c.namespace(t, "filling")
 	must1(peer.Command(t.Context(), "set", "keep-deleted", "1h"))(t)
+	// Only the subshell has the file open, so its deletion costs no restart of the container.
 	c.apply(t, ns, podWithClaim("writer",
-		"echo kept >/data/row; while :; do [ -e /data/go ] && dd if=/dev/zero bs=1M count=20 >>/data/big 2>/dev/null; sleep 0.1; done"))
+		"echo kept >/data/row; while :; do [ -e /data/go ] && (exec dd if=/dev/zero bs=1M count=20 >>/data/big 2>/dev/null); sleep 0.1; done"))
 	c.apply(t, ns, podWithClaim("neighbour", "fallocate -l 100M /scratch/cache; echo kept >/data/row; exec e2e pause"))
 	c.apply(t, ns, podWithClaim("old", "fallocate -l 300M /data/old; echo kept >/data/row; exec e2e pause"))
 	for _, name := range []string{"writer", "neighbour", "old"} {

@@ -43,7 +43,7 @@ type Config struct {
 	Disk func() (diskspace.Usage, diskspace.Marks, error)
 	// Processes returns the processes below a plan.CgroupParent.
 	Processes func(cgroup string) (map[int]bool, error)
-	// Changed is called when the result of [Guard.Paused] has changed, and Event when a pod was paused.
+	// Changed is called when the result of [Guard.Paused] has changed, and Event when a pod was paused or its processes are killed.
 	Changed func()
 	Event   func(pod *corev1.Pod, message string)
 	Log     *slog.Logger
@@ -199,7 +199,7 @@ func (g *Guard) release(d disk) {
 		case len(g.processes(p)) == 0:
 			g.record(uid, nil)
 		default:
-			g.freeDeleted(p, d)
+			g.freeDeleted(uid, p, d)
 		}
 	}
 }

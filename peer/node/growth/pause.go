@@ -143,12 +143,15 @@ func (g *Guard) deletedFiles(p pause) (bytes int64, holders []int) {
 
 // freeDeleted kills the processes that keep files open which a user has deleted since the pause, if that lets the pod continue. A stopped process
 // would never close them.
-func (g *Guard) freeDeleted(p pause, d disk) {
+func (g *Guard) freeDeleted(uid types.UID, p pause, d disk) {
 	bytes, holders := g.deletedFiles(p)
 	if p.Resource != space || d.free[space]+bytes-p.Deleted < d.resume[space] {
 		return
 	}
 	g.cfg.Log.Warn("killing the processes of a paused pod that keep deleted files open", "volume", p.Volume, "processes", holders)
+	if i := slices.IndexFunc(g.writers[p.Volume], func(w writer) bool { return w.pod.UID == uid }); i >= 0 {
+		g.cfg.Event(g.writers[p.Volume][i].pod, "Killing the processes that keep deleted files open, to free "+bytesize.Format(bytes))
+	}
 	for _, pid := range holders {
 		_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited
 	}
