@@ -35,6 +35,7 @@ var annotationChecks = []func(runtime.Object) error{
 	annotations.CheckNames,
 	annotations.CheckAfter,
 	annotations.CheckSeed,
+	annotations.CheckTmpfs,
 	annotations.CheckUser,
 	annotations.CheckSync,
 	annotations.CheckDockerBehavior,
@@ -101,7 +102,7 @@ func (annotationWarnings) Validate(ctx context.Context, a admission.Attributes, 
 var userAnnotations = []string{
 	"access-log", "acme-retry", "after", "all-ports", "backup", "compress", "ignore-last-replica", "keep", "login", "names", "net-sysctls",
 	"on-exit", "on-crash", "on-failure", "oom-kill", "ready-port", "resolver", "seed", "shared-with", "stop-signal", "sync", "ulimits", "user",
-	"endpoint-mode", "host-gateway", "concurrent-writers",
+	"endpoint-mode", "host-gateway", "concurrent-writers", "tmpfs",
 }
 
 func warnOfSpelling(ctx context.Context, all map[string]string) {

@@ -209,7 +209,7 @@ func declaredVolumes(t *testing.T, h *host) {
 	}
 	spec := h.spec(h.sandbox(nil), "write", "/etc/new")
 	spec.Security.ReadOnlyRoot = true
-	spec.Mounts = []engine.Mount{{HostPath: dir, ContainerPath: "/etc", FromImage: true}}
+	spec.Mounts = []engine.Mount{{HostPath: dir, ContainerPath: "/etc", Seed: true}}
 	if state, out := h.finished(spec); state.ExitCode != 0 {
 		t.Errorf("exit code %d: %s", state.ExitCode, out)
 	}

@@ -27,12 +27,12 @@ import (
 // fillFromImage copies the image's files at a mount point into the empty directory that is mounted there, with owners and modes. An
 // image that declares a volume expects to find its own files in it.
 func fillFromImage(ctx context.Context, layers []mount.Mount, mounts []engine.Mount) error {
-	if !slices.ContainsFunc(mounts, func(m engine.Mount) bool { return m.FromImage || m.Seed }) {
+	if !slices.ContainsFunc(mounts, func(m engine.Mount) bool { return m.Seed }) {
 		return nil
 	}
 	return mount.WithReadonlyTempMount(ctx, mount.RemoveIDMapOption(layers), func(root string) error {
 		for _, m := range mounts {
-			if !m.FromImage && !m.Seed {
+			if !m.Seed {
 				continue
 			}
 			source, err := continuityfs.RootPath(root, m.ContainerPath)
@@ -42,12 +42,7 @@ func fillFromImage(ctx context.Context, layers []mount.Mount, mounts []engine.Mo
 			if info, err := os.Stat(source); errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
 				continue
 			}
-			if m.Seed {
-				err = seed.Fill(ctx, m.HostPath, source)
-			} else {
-				err = continuityfs.CopyDir(m.HostPath, source)
-			}
-			if err != nil {
+			if _, err := seed.Fill(ctx, m.HostPath, source); err != nil {
 				return fmt.Errorf("volume %s of the image: %w", m.ContainerPath, failure.Disk(err))
 			}
 		}

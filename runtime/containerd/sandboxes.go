@@ -23,11 +23,8 @@ import (
 	"shoal/runtime/engine"
 )
 
-// shmSize is the size of a pod's shared /dev/shm, bytes (Kubernetes' value). It is mounted at shmDir, in the sandbox's directory.
-const (
-	shmSize = 64 << 20
-	shmDir  = "shm"
-)
+// shmDir is where a pod's shared /dev/shm is mounted, in the sandbox's directory.
+const shmDir = "shm"
 
 // sandboxes creates and removes pod sandboxes.
 type sandboxes struct {
@@ -144,7 +141,7 @@ func mountShm(dir string) error {
 	if err := os.MkdirAll(dir, 0o711); err != nil {
 		return failure.Disk(err)
 	}
-	options := fmt.Sprintf("mode=1777,size=%d", shmSize)
+	options := fmt.Sprintf("mode=1777,size=%d", engine.ShmSize)
 	if err := unix.Mount("shm", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, options); err != nil {
 		return fmt.Errorf("mount /dev/shm: %w", err)
 	}

@@ -186,6 +186,12 @@ func (m *specBuilder) specMounts(_ context.Context, s *oci.Spec, in specInput) e
 	mounts := slices.Clone(in.spec.Mounts)
 	order.By(mounts, func(a, b *engine.Mount) int { return depth(a.ContainerPath) - depth(b.ContainerPath) })
 	for _, m := range mounts {
+		// The caller's mount replaces a default one at the same place.
+		s.Mounts = slices.DeleteFunc(s.Mounts, func(old specs.Mount) bool { return old.Destination == filepath.Clean(m.ContainerPath) })
+		if m.Tmpfs != nil {
+			s.Mounts = append(s.Mounts, tmpfsMount(m))
+			continue
+		}
 		mount, err := bindMount(m)
 		if err != nil {
 			return err
@@ -197,8 +203,6 @@ func (m *specBuilder) specMounts(_ context.Context, s *oci.Spec, in specInput) e
 				return err
 			}
 		}
-		// The caller's mount replaces a default one at the same place.
-		s.Mounts = slices.DeleteFunc(s.Mounts, func(old specs.Mount) bool { return old.Destination == mount.Destination })
 		s.Mounts = append(s.Mounts, mount)
 		// Mount events reach the container only if its root is a slave or shared, and leave it only if its root is shared.
 		if root := &s.Linux.RootfsPropagation; mount.Options[1] == "rshared" || mount.Options[1] == "rslave" && *root != "rshared" {
@@ -210,6 +214,14 @@ func (m *specBuilder) specMounts(_ context.Context, s *oci.Spec, in specInput) e
 
 // depth is how many directories a path goes down.
 func depth(path string) int { return strings.Count(filepath.Clean("/"+path+"/"), "/") }
+
+func tmpfsMount(m engine.Mount) specs.Mount {
+	options := slices.Clone(m.Tmpfs)
+	if m.ReadOnly {
+		options = append(options, "ro")
+	}
+	return specs.Mount{Destination: filepath.Clean(m.ContainerPath), Type: "tmpfs", Source: "tmpfs", Options: options}
+}
 
 func bindMount(m engine.Mount) (specs.Mount, error) {
 	propagation := m.Propagation

@@ -216,9 +216,13 @@ type Mount struct {
 	ReadOnly                bool
 	RecursiveReadOnly       bool   // read-only below too
 	Propagation             string // "" or "private", "rslave", "rshared"
-	FromImage               bool   // an empty directory, first populated with the image's files at ContainerPath
-	Seed                    bool   // FromImage for a volume that outlives the container or is shared: only while it is empty
+	Seed                    bool   // while it is empty, it first gets the image's files at ContainerPath
+	// Tmpfs makes the mount a new tmpfs with these options, which ends with the container. Only ContainerPath and ReadOnly then apply.
+	Tmpfs []string
 }
+
+// ShmSize is the size of /dev/shm in Kubernetes and in Docker, in bytes.
+const ShmSize = 64 << 20
 
 // Device gives a host device to a container.
 type Device struct {

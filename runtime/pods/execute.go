@@ -98,7 +98,11 @@ func (w *worker) do(ctx context.Context, pod *corev1.Pod, sandbox *engine.Sandbo
 	case plan.ResizePod:
 		return w.resizePod(ctx, pod, action)
 	case plan.Teardown:
-		if err := a.teardown(ctx, w.uid); err != nil {
+		err := w.rescueAll(ctx, pod) // For 0.7: its containers may have hidden a claim.
+		if err == nil {
+			err = a.teardown(ctx, w.uid)
+		}
+		if err != nil {
 			w.warn(pod, "", "FailedKillPod", "error killing pod: "+err.Error())
 			return nil, err
 		}

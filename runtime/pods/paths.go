@@ -1,6 +1,8 @@
 package pods
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -25,9 +27,15 @@ func (p paths) log(pod *corev1.Pod, container string, attempt int) string {
 	return filepath.Join(p.logs(pod), container, strconv.Itoa(attempt)+".log")
 }
 
-// declared returns the directory for the volumes that a container's image declares.
-func (p paths) declared(uid, container string) string {
-	return filepath.Join(p.pod(uid), "containers", container, "volumes")
+// imageVolumes returns the directory for the volumes that a container's image declares.
+func (p paths) imageVolumes(uid, container string) string {
+	return filepath.Join(p.pod(uid), "containers", container, "image-volumes")
+}
+
+// imageVolume is named after the path in the container, because the container's next image may declare other volumes.
+func (p paths) imageVolume(uid, container, target string) string {
+	sum := sha256.Sum256([]byte(target))
+	return filepath.Join(p.imageVolumes(uid, container), hex.EncodeToString(sum[:16]))
 }
 
 func (p paths) message(uid, container string, attempt int) string {

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -78,15 +77,10 @@ func (h *host) containerSpec(ctx context.Context, pod *corev1.Pod, c *corev1.Con
 		return engine.ContainerSpec{}, err
 	}
 	sec.Seccomp = usualProfile(sec.Seccomp, h.cfg.SeccompDir, kubeletSeccompDir)
-	mounts, devices, err := h.cfg.Volumes.Mounts(ctx, pod, c, env)
+	mounts, devices, err := h.mounts(ctx, pod, c, image, env)
 	if err != nil {
 		return engine.ContainerSpec{}, err
 	}
-	declared, err := h.declaredVolumes(pod, c, attempt, image, mounts)
-	if err != nil {
-		return engine.ContainerSpec{}, err
-	}
-	mounts = append(mounts, declared...)
 	var equipment engine.Equipment
 	if h.cfg.Devices.Allocate != nil {
 		if equipment, err = h.cfg.Devices.Allocate(ctx, pod, c); err != nil {
@@ -179,30 +173,6 @@ func (h *host) messageFile(pod *corev1.Pod, c *corev1.Container, attempt int) (s
 		return "", fmt.Errorf("termination message: %w", err)
 	}
 	return path, nil
-}
-
-// declaredVolumes creates a directory for each volume that the image declares and the container does not mount. The directory is
-// writable even with a read-only root, starts with the image's files, and lasts for one attempt.
-func (h *host) declaredVolumes(pod *corev1.Pod, c *corev1.Container, attempt int, image engine.Image, have []engine.Mount) ([]engine.Mount, error) {
-	if len(image.Volumes) == 0 {
-		return nil, nil
-	}
-	all := h.paths.declared(string(pod.UID), c.Name)
-	if err := os.RemoveAll(all); err != nil { // left by earlier attempts
-		return nil, fmt.Errorf("volumes of the image: %w", err)
-	}
-	var out []engine.Mount
-	for i, path := range image.Volumes {
-		if slices.ContainsFunc(have, func(m engine.Mount) bool { return filepath.Clean(m.ContainerPath) == filepath.Clean(path) }) {
-			continue
-		}
-		dir := filepath.Join(all, strconv.Itoa(attempt), strconv.Itoa(i))
-		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return nil, fmt.Errorf("volumes of the image: %w", err)
-		}
-		out = append(out, engine.Mount{HostPath: dir, ContainerPath: filepath.Clean("/" + path), FromImage: true})
-	}
-	return out, nil
 }
 
 // etcMounts returns the mounts of the pod's /etc files, except at paths that the container mounts itself.

@@ -10,6 +10,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -32,51 +33,57 @@ const (
 	incomplete = ".shoal-seed-"
 )
 
+// ErrUnfinished says that the volume has a complete copy, which the next call moves up, whatever the source has by then.
+var ErrUnfinished = errors.New("the copy is not yet in place")
+
 // Fill gives the directory volume the files, owner and mode of the directory source, if volume is empty. Otherwise, or if volume is a file, it does
-// nothing.
-func Fill(ctx context.Context, volume, source string) error {
+// nothing, and reports false.
+func Fill(ctx context.Context, volume, source string) (filled bool, err error) {
 	if info, err := os.Stat(volume); err != nil || !info.IsDir() {
-		return err
+		return false, err
 	}
 	root, err := os.OpenRoot(volume)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer root.Close()
 	// A volume in use is left before the lock is taken: an application may hold that lock on its data directory.
 	if s, err := survey(root); err != nil || s.used && !s.complete {
-		return err
+		return false, err
 	}
 	top, err := root.Open(".")
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer top.Close() // releases the lock
 	if err := lock(ctx, top); err != nil {
-		return err
+		return false, err
 	}
 	s, err := survey(root)
 	if err != nil || s.used && !s.complete {
-		return err
+		return false, err
 	}
 	for _, name := range s.incomplete {
 		// Renamed first: if another host still writes there, it must not complete a copy that is being deleted.
 		trash := incomplete + rand.Text()
 		if err := errors.Join(root.Rename(name, trash), root.RemoveAll(trash)); err != nil {
-			return err
+			return false, err
 		}
 	}
 	if !s.complete {
 		if names, err := os.ReadDir(source); err != nil {
-			return err
+			return false, err
 		} else if len(names) == 0 { // the volume stays empty, so this happens at every start and should not cost a sync
-			return takeOwner(top, os.Stat, source)
+			return true, takeOwner(top, os.Stat, source)
 		}
 		if err := stage(ctx, root, source); err != nil {
-			return err
+			return false, err
 		}
 	}
-	return publish(root, top)
+	if err := publish(root, top); err != nil {
+		return false, fmt.Errorf("%w: %w", ErrUnfinished, err)
+	}
+	return true, nil
 }
 
 type state struct {

@@ -79,13 +79,13 @@ func TestFillStates(t *testing.T) {
 		"written since the crash": {".shoal-seed/ .shoal-seed/a=1 a=new", "a=new"},
 	} {
 		volume := tree(t, strings.Fields(c.before)...)
-		must(t, Fill(t.Context(), volume, tree(t, strings.Fields(files)...)))
-		must(t, Fill(t.Context(), volume, tree(t, "newer=image")))
+		wantFilled(t, name != "in use", volume, tree(t, strings.Fields(files)...))
+		wantFilled(t, false, volume, tree(t, "newer=image"))
 		if got := listing(volume); got != c.after {
 			t.Errorf("%s: got %q, want %q", name, got, c.after)
 		}
 	}
-	must(t, Fill(t.Context(), filepath.Join(tree(t, "file=x"), "file"), tree(t, "a=1")))
+	wantFilled(t, false, filepath.Join(tree(t, "file=x"), "file"), tree(t, "a=1"))
 }
 
 // An image's user could not write to its own data directory: https://github.com/socktainer/socktainer/issues/380
@@ -97,7 +97,8 @@ func TestFillOwner(t *testing.T) {
 			if group != 0 {
 				must(t, errors.Join(os.Chown(volume, 0, group), os.Chmod(volume, fs.ModeSetgid|0o777)))
 			}
-			must(t, Fill(t.Context(), volume, source))
+			_, err := Fill(t.Context(), volume, source)
+			must(t, err)
 			if got := owner(t, volume); got != want {
 				t.Errorf("%q with fsGroup %d: got %s, want %s", entries, group, got, want)
 			}
@@ -111,7 +112,7 @@ func TestFillConcurrently(t *testing.T) {
 	var all sync.WaitGroup
 	for range 8 {
 		all.Go(func() {
-			if err := Fill(t.Context(), volume, source); err != nil || listing(volume) != files {
+			if _, err := Fill(t.Context(), volume, source); err != nil || listing(volume) != files {
 				t.Errorf("a container would start with %q, %v", listing(volume), err)
 			}
 		})
@@ -128,7 +129,7 @@ func TestFillAndAnApplicationsLock(t *testing.T) {
 		must(t, unix.Flock(int(dir.Fd()), unix.LOCK_EX))
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		if err := Fill(ctx, volume, tree(t, "a=1")); !errors.Is(err, want) {
+		if _, err := Fill(ctx, volume, tree(t, "a=1")); !errors.Is(err, want) {
 			t.Errorf("%s: got %v, want %v", entry, err, want)
 		}
 	}
@@ -138,7 +139,7 @@ func TestFillStaysInTheVolume(t *testing.T) {
 	outside := tree(t, "kept=x")
 	for _, link := range []string{complete, incomplete + "X"} {
 		volume := tree(t, link+">"+outside)
-		err := Fill(t.Context(), volume, tree(t, "a=1"))
+		_, err := Fill(t.Context(), volume, tree(t, "a=1"))
 		if listing(outside) != "kept=x" || strings.Contains(listing(volume), "kept") {
 			t.Errorf("%s: outside is %q, the volume %q, %v", link, listing(outside), listing(volume), err)
 		}
@@ -148,7 +149,14 @@ func TestFillStaysInTheVolume(t *testing.T) {
 func TestFillOpensNoNamedPipe(t *testing.T) {
 	volume := t.TempDir()
 	must(t, unix.Mkfifo(filepath.Join(volume, complete), 0o600))
-	if err := Fill(t.Context(), volume, tree(t, "a=1")); !errors.Is(err, unix.ENOTDIR) {
+	if _, err := Fill(t.Context(), volume, tree(t, "a=1")); !errors.Is(err, unix.ENOTDIR) {
 		t.Errorf("error %v", err)
+	}
+}
+
+func wantFilled(t *testing.T, want bool, volume, source string) {
+	t.Helper()
+	if filled, err := Fill(t.Context(), volume, source); err != nil || filled != want {
+		t.Errorf("Fill reports %t, want %t: %v", filled, want, err)
 	}
 }

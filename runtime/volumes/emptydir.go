@@ -6,11 +6,15 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"shoal/runtime/engine"
+	"shoal/runtime/plan"
 )
 
 // emptyDir creates a directory on disk, a tmpfs or a hugetlbfs. The volume belongs to the pod's fsGroup from its creation, and later
@@ -41,6 +45,14 @@ func (m *Manager) emptyDir(pod *corev1.Pod, v *corev1.Volume) (source, error) {
 		return source{path: dir}, nil
 	}
 	return source{}, fmt.Errorf("unknown storage medium %q", v.EmptyDir.Medium)
+}
+
+// tmpfsMount is the mount of a volume that annotations.Tmpfs lists. It is no larger than the emptyDir that it stands for.
+func tmpfsMount(pod *corev1.Pod, vm *corev1.VolumeMount, options []string) engine.Mount {
+	i := slices.IndexFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == vm.Name })
+	mount := plan.TmpfsMount(vm.MountPath, memoryLimit(pod, &pod.Spec.Volumes[i]), options)
+	mount.ReadOnly = vm.ReadOnly
+	return mount
 }
 
 // EmptyDirs returns the directories of a pod's emptyDir volumes on disk. dir is Config.Dir.

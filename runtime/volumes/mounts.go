@@ -35,11 +35,16 @@ func (m *Manager) Mounts(ctx context.Context, pod *corev1.Pod, c *corev1.Contain
 		return nil, nil, err
 	}
 	var mounts []engine.Mount
+	fresh, _ := annotations.TmpfsVolumes(pod.Annotations, &pod.Spec) // the API has warned
 	for i := range c.VolumeMounts {
 		vm := &c.VolumeMounts[i]
 		s, have := sources[vm.Name]
 		if !have || s.block {
 			return nil, nil, fmt.Errorf("volumeMount %q: the pod has no such volume with a file system", vm.Name)
+		}
+		if options := fresh[vm.Name]; options != nil {
+			mounts = append(mounts, tmpfsMount(pod, vm, options))
+			continue
 		}
 		path, err := m.mountPath(pod.UID, c.Name, i, s, vm, env)
 		if err != nil {

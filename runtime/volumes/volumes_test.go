@@ -153,6 +153,20 @@ func stat(t *testing.T, path string) (fs.FileMode, *syscall.Stat_t) {
 	return info.Mode(), info.Sys().(*syscall.Stat_t)
 }
 
+func TestTmpfsBelongsToTheContainer(t *testing.T) {
+	memory := corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory, SizeLimit: new(resource.MustParse("1Mi"))}}
+	pod := newPod("p", volume("run", memory), volume("keys", memory), volume("plain", memory))
+	pod.Annotations = map[string]string{"shoal.io/tmpfs": "run,keys:exec:mode=0700:uid=7"}
+	mounts := prepared(t, newManager(t, &world{}), pod)
+	for name, want := range map[string]string{
+		"run": "nosuid,nodev,noexec,mode=1777,size=1048576", "keys": "nosuid,nodev,exec,mode=0700,uid=7,size=1048576", "plain": "",
+	} {
+		if got := mounts[name]; strings.Join(got.Tmpfs, ",") != want || (got.HostPath == "") == (want == "") {
+			t.Errorf("%s is %+v, want the options %q", name, got, want)
+		}
+	}
+}
+
 func TestEmptyDirs(t *testing.T) {
 	m := newManager(t, &world{})
 	pod := newPod("p",

@@ -62,7 +62,7 @@ func SyncRules(annotations map[string]string, spec *corev1.PodSpec) ([]SyncRule,
 	for _, rule := range rules {
 		isSource := func(v corev1.Volume) bool { return v.Name == rule.From && (v.Image != nil || v.Secret != nil) }
 		switch {
-		case !seedable(spec, rule.Volume):
+		case !Seedable(spec, rule.Volume):
 			return nil, fmt.Errorf("%s: the pod has no writable claim or emptyDir named %q", Sync, rule.Volume)
 		case !fs.ValidPath(rule.Path) || rule.Path == ".":
 			return nil, fmt.Errorf("%s: %q is not a path below the volume's root", Sync, rule.Path)

@@ -49,6 +49,8 @@ type Engine struct {
 	PullErr func(ref string) error
 	// FreezeErr fails every Freeze.
 	FreezeErr error
+	// Declared are the volumes of every image.
+	Declared []string
 	// OOMKills is the counter of every container.
 	OOMKills atomic.Uint64
 

@@ -37,6 +37,7 @@ func (e *Engine) Image(ctx context.Context, ref string) (engine.Image, error) {
 	if !have {
 		return engine.Image{}, fmt.Errorf("%q: %w", ref, engine.ErrImageNotFound)
 	}
+	image.Volumes = e.Declared
 	return image, nil
 }
 
