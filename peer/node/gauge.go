@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/rules/imagename"
 	"shoal/runtime/engine"
 	"shoal/runtime/stats"
 )
@@ -25,7 +26,7 @@ const (
 // measuredHost is *stats.Host.
 type measuredHost interface {
 	Pressure(ctx context.Context) (stats.Pressure, error)
-	Images(ctx context.Context, most int) ([]corev1.ContainerImage, error)
+	Images(ctx context.Context, most int) ([]corev1.ContainerImage, imagename.Volumes, error)
 	SystemInfo(ctx context.Context) corev1.NodeSystemInfo
 }
 
@@ -35,6 +36,8 @@ type measurement struct {
 	images   []corev1.ContainerImage
 	system   corev1.NodeSystemInfo
 	ports    string
+	// imageVolumes is nil if the runtime has not listed its images.
+	imageVolumes imagename.Volumes
 }
 
 // gauge measures the host for the Node. What cannot be measured keeps its last value, so that an unhealthy host still updates its Node. The health
@@ -75,7 +78,7 @@ func (g *gauge) read(ctx context.Context) (m measurement, err error) {
 		return m, err
 	}
 	m.system = g.host.SystemInfo(ctx)
-	m.images, err = g.host.Images(ctx, maxNodeImages)
+	m.images, m.imageVolumes, err = g.host.Images(ctx, maxNodeImages)
 	// An overloaded runtime times out too, and a node that is not ready loses its pods. So a timeout goes to the health record instead.
 	if (m.pressure.Runtime != nil || err != nil) && time.Since(begun) >= hungCall && g.last != nil {
 		g.hungSince.CompareAndSwap(nil, &begun)

@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/rules/imagename"
 	"shoal/runtime/engine"
 	"shoal/runtime/stats"
 )
@@ -32,11 +33,11 @@ func (h *ailingHost) Pressure(ctx context.Context) (stats.Pressure, error) {
 	return stats.Pressure{Runtime: h.call(ctx)}, h.proc
 }
 
-func (h *ailingHost) Images(ctx context.Context, _ int) ([]corev1.ContainerImage, error) {
+func (h *ailingHost) Images(ctx context.Context, _ int) ([]corev1.ContainerImage, imagename.Volumes, error) {
 	if err := h.call(ctx); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return make([]corev1.ContainerImage, 1), nil
+	return make([]corev1.ContainerImage, 1), nil, nil
 }
 
 func (*ailingHost) SystemInfo(context.Context) corev1.NodeSystemInfo { return corev1.NodeSystemInfo{} }

@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/internal/rules/guest"
+	"shoal/internal/rules/imagename"
 	"shoal/internal/rules/protocol"
 	"shoal/internal/rules/reclaim"
 	"shoal/internal/rules/visitors"
@@ -237,6 +238,9 @@ func (s *status) writeMetadata(ctx context.Context, client kubernetes.Interface,
 		delete(next.Annotations, driverIDs)
 	}
 	maps.Copy(next.Annotations, want.Annotations)
+	if next.Annotations[imagename.VolumesAnnotation] == "" {
+		delete(next.Annotations, imagename.VolumesAnnotation)
+	}
 	if s.VolumeAgent != nil {
 		s.VolumeAgent.Describe(next)
 	}
@@ -297,6 +301,10 @@ func (s *status) describe(measured measurement) (*corev1.Node, error) {
 	}
 	if !s.Self.Guest() {
 		describeOtherAddresses(node, s.vips())
+	}
+	// While the runtime is down, the stored value stays: claims depend on it.
+	if measured.imageVolumes != nil && !s.Self.Guest() {
+		node.Annotations[imagename.VolumesAnnotation] = measured.imageVolumes.String()
 	}
 	drivers, _ := s.csi.Drivers()
 	return node, describeDrivers(node, drivers)

@@ -22,6 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"shoal/internal/kernelfile"
+	"shoal/internal/rules/imagename"
 	"shoal/runtime/engine"
 )
 
@@ -259,13 +260,19 @@ func readText(path string) (text string) {
 	return text
 }
 
-// Images lists the largest images for the Node object, at most most of them.
-func (h *Host) Images(ctx context.Context, most int) ([]corev1.ContainerImage, error) {
+// Images lists the largest images for the Node object, at most most of them. The volumes are those of all images.
+func (h *Host) Images(ctx context.Context, most int) ([]corev1.ContainerImage, imagename.Volumes, error) {
 	images, err := h.cfg.Engine.ListImages(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return largest(images, most), nil
+	volumes := imagename.Volumes{}
+	for _, image := range images {
+		for _, name := range image.Names {
+			volumes.Add(name, image.Volumes)
+		}
+	}
+	return largest(images, most), volumes, nil
 }
 
 // memory in bytes.

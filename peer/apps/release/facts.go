@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/rules/guest"
+	"shoal/internal/rules/imagename"
 	"shoal/internal/rules/visitors"
 	"shoal/peer/wire/releaseapi"
 )
@@ -88,8 +89,10 @@ func visibleNode(node corev1.Node) corev1.Node {
 			metav1.SetMetaDataLabel(&visible.ObjectMeta, key, value)
 		}
 	}
-	if public, set := node.Annotations[visitors.PublicAnnotation]; set {
-		visible.Annotations = map[string]string{visitors.PublicAnnotation: public}
+	for _, key := range []string{visitors.PublicAnnotation, imagename.VolumesAnnotation} {
+		if value, set := node.Annotations[key]; set {
+			metav1.SetMetaDataAnnotation(&visible.ObjectMeta, key, value)
+		}
 	}
 	return visible
 }
