@@ -83,9 +83,9 @@ func (r *replicas) scale(v *placement.View, plan *placement.Plan, related []*pla
 		diff > 0 && awaitsExit(v, r.object, now):
 		plan.RecheckAt(now.Add(outgoingRecheck))
 	case diff > 0:
-		r.create(v, plan, min(diff, quotaOf(v, r.account, r.waiting, plan, now)), now)
+		r.create(v, plan, r.freeSlots(v, plan, related, min(diff, quotaOf(v, r.account, r.waiting, plan, now)), now), now)
 	case diff < 0:
-		r.delete(plan, min(-diff, maxBurst), related, now)
+		r.delete(v, plan, min(-diff, maxBurst), related, now)
 	}
 }
 
@@ -100,11 +100,12 @@ func (r *replicas) surging(plan *placement.Plan, now time.Time) (count int) {
 	return min(count, int(r.want))
 }
 
-func (r *replicas) create(v *placement.View, plan *placement.Plan, count int, now time.Time) {
+func (r *replicas) create(v *placement.View, plan *placement.Plan, slots []int, now time.Time) {
 	names := placement.NewNames(string(r.object.GetUID()), now.UTC().Format(time.RFC3339Nano))
 	given := map[string]bool{}
-	for range count {
+	for _, slot := range slots {
 		pod := podFromTemplate(r.template, r.owner)
+		giveSlot(pod, slot)
 		for pod.Name == "" || given[pod.Name] {
 			pod.Name = generatedName(pod.GenerateName, names.Suffix())
 			if _, taken := v.Pod(pod.Namespace, pod.Name); taken {
@@ -118,12 +119,12 @@ func (r *replicas) create(v *placement.View, plan *placement.Plan, count int, no
 			Message: "Created pod: " + pod.Name, Component: r.component,
 		}}})
 	}
-	r.created += count
+	r.created += len(slots)
 }
 
-func (r *replicas) delete(plan *placement.Plan, count int, related []*placement.Pod, now time.Time) {
+func (r *replicas) delete(v *placement.View, plan *placement.Plan, count int, related []*placement.Pod, now time.Time) {
 	r.deleted = map[*placement.Pod]bool{}
-	for _, pod := range rankForDeletion(r.active, related, now)[:count] {
+	for _, pod := range r.surplusFirst(v, rankForDeletion(r.active, related, now))[:count] {
 		r.deleted[pod] = true
 		plan.Add(placement.Change{
 			Verb: placement.Delete, Object: pod.Object, UID: pod.Object.UID,

@@ -41,3 +41,9 @@ var FinalExits = declare(Feature{
 	Name: "final exits", Needs: V08, Page: "compose-reference.md#services-that-exit",
 	Otherwise: "a service that has exited may run again after a reboot, a drain or the loss of its node",
 })
+
+// ReplicaClaims gives each replica of a Compose service the claims of its predecessor.
+var ReplicaClaims = declare(Feature{
+	Name: "volumes of replicas", Needs: V08, Page: "compose-volumes-reference.md#volumes-of-replicas",
+	Otherwise: "a new pod may get a temporary volume in place of its claim, whose data stays",
+})
