@@ -44,8 +44,11 @@ func (c *converter) mountBind(s *service, v types.ServiceVolumeConfig) {
 		c.refuse(key, dataRemedy(v), "%s cannot be read (%s)", local.Name, local.Problem)
 	case local.Size > MaxUploadSize:
 		c.refuse(key, dataRemedy(v), "%s has more than %d MiB, which is too much to copy", local.Name, MaxUploadSize>>20)
-	default:
+	case v.ReadOnly || c.as07:
 		c.mountCopy(s, v)
+	default: // every other writable path has a claim
+		c.refuse(key, "mount its directory, or add :ro if the service only reads it"+s.howToSave(v.Target),
+			"%s is a file in a claim that gets no local files, so what the service writes to it would be lost", local.Name)
 	}
 }
 
@@ -82,7 +85,15 @@ func (c *converter) mountRoot(s *service, root *dataRoot, v types.ServiceVolumeC
 	}
 	volume := c.mountClaim(s, claim, subPath, v)
 	if delivers && local.fitsUpload() {
-		c.deliver(s, v, annotations.SyncRule{Volume: volume, Path: subPath}, PreserveModes)
+		modes := PreserveModes
+		if !v.ReadOnly && !c.as07 && s.copiesAsBefore(v) { // the service may rely on files that every user can write to
+			s.recordCopy(v)
+			modes = WritableModes
+		}
+		c.deliver(s, v, annotations.SyncRule{Volume: volume, Path: subPath}, modes)
+	}
+	if c.isMirrored(root) && !slices.Contains(c.result.Mirrored, claim) {
+		c.result.Mirrored = append(c.result.Mirrored, claim)
 	}
 	if name == root.name && local.hasData() {
 		c.addMove(Move{
@@ -91,7 +102,6 @@ func (c *converter) mountRoot(s *service, root *dataRoot, v types.ServiceVolumeC
 		})
 	}
 	c.explainRoot(s, root, v)
-	c.warnOfInheritedClaim(s, root, v)
 	if delivers && (local.Kind == Missing || local.Kind == EmptyDirectory) {
 		c.deliverOwner(s, v, annotations.SyncRule{Volume: volume, Path: subPath})
 	}
@@ -125,8 +135,12 @@ func (c *converter) explainRoot(s *service, root *dataRoot, v types.ServiceVolum
 		}
 	case name != root.name:
 	case isNew && hasFiles:
+		allows := "rolling updates"
+		if s.GetScale() > 1 {
+			allows = "replicas on several nodes"
+		}
 		c.note(key, "%s becomes the new claim %s, which starts with its files, and nothing is copied back; "+
-			"with :ro, it would be a copy that allows rolling updates", name, claim)
+			"with :ro, it would be a copy that allows %s", name, claim, allows)
 	case isNew:
 		c.note(key, "%s becomes the new claim %s, and nothing is copied back", name, claim)
 	case len(c.Cluster.Workloads) == 0 && local.Kind != File:
@@ -247,7 +261,7 @@ func (c *converter) checkFiles(s *service, local Path) {
 	}
 }
 
-// mountCopy gives each pod a copy of local files.
+// mountCopy gives each pod a read-only copy of local files.
 func (c *converter) mountCopy(s *service, v types.ServiceVolumeConfig) {
 	key, local := s.key("volumes"), c.Project.Paths[v.Source]
 	asBefore := s.copiesAsBefore(v)
@@ -261,13 +275,7 @@ func (c *converter) mountCopy(s *service, v types.ServiceVolumeConfig) {
 	mount := corev1.VolumeMount{MountPath: v.Target, SubPath: dataDir, ReadOnly: v.ReadOnly}
 	switch {
 	case !v.ReadOnly:
-		c.warn(warning.LostData, key, "each pod gets its own copy of %s, and what it writes to %s is lost with the pod; "+
-			"add :ro, or keep it with `x-shoal: {sync: [%[2]s]}`", local.Name, v.Target)
-		modes := PreserveModes
-		if asBefore {
-			modes = WritableModes
-		}
-		c.deliver(s, v, annotations.SyncRule{Volume: s.mount("copy-"+local.Name, emptyDir, mount), Path: dataDir}, modes)
+		c.mountCopyOf07(s, v)
 		return
 	case isSmall && !asBefore && c.Project.Owners != nil && local.Owner.Mode&0o004 == 0: // the files of a Secret volume belong to root
 		memory := corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}}
@@ -327,16 +335,20 @@ func (s *service) covers(outer, target string) bool {
 
 // addMountPoint creates a directory in the read-only claim or emptyDir around it, where the runtime cannot. Uploads get theirs in the image.
 func (s *service) addMountPoint(target string, isFile bool) {
-	var around corev1.VolumeMount
+	around, inUpload := s.mountAround(target)
+	if below, _ := cutDir(target, around.MountPath); around.ReadOnly && !inUpload && !isFile {
+		s.addRule(annotations.SyncRule{Volume: around.Name, Path: path.Join(around.SubPath, below)})
+	}
+}
+
+// mountAround returns the innermost mount that has a path, and whether an upload lies between them.
+func (s *service) mountAround(target string) (around corev1.VolumeMount, inUpload bool) {
 	for _, mount := range s.container.VolumeMounts {
 		if within(target, mount.MountPath) && len(mount.MountPath) > len(around.MountPath) {
 			around = mount
 		}
 	}
-	inUpload := slices.ContainsFunc(s.uploads, func(v types.ServiceVolumeConfig) bool {
+	return around, slices.ContainsFunc(s.uploads, func(v types.ServiceVolumeConfig) bool {
 		return within(target, v.Target) && len(v.Target) > len(around.MountPath)
 	})
-	if below, _ := cutDir(target, around.MountPath); around.ReadOnly && !inUpload && !isFile {
-		s.addRule(annotations.SyncRule{Volume: around.Name, Path: path.Join(around.SubPath, below)})
-	}
 }

@@ -41,11 +41,12 @@ func TestConvertBindMounts(t *testing.T) {
 	withDB, copied := deployed(t, example{compose: db + "}"}), deployedBy03(t, "copy")
 	torn := deployed(t, example{compose: `services: {a: {image: a, volumes: ["./data/a:/v"]}, b: {image: a, volumes: ["./data/b:/v"]}}`})
 	torn.Claims[1].Annotations["volume.kubernetes.io/selected-node"] = "node-2"
-	const ownCopy = `
-PersistentVolumeClaim/*: null
-Deployment/web: {spec: {strategy: {type: RollingUpdate}}}
-pod/web: {affinity: null, volumes: [{emptyDir: {}}, {image: {}}]}
-container/web: {volumeMounts: [{readOnly: null}]}`
+	const shared = `
+PersistentVolumeClaim/html-*: {}
+pod/web: {volumes: [{name: html-*, emptyDir: null}, {name: html-*, emptyDir: null}]}
+podmeta/web: {annotations: {shoal.io/sync: '[{"volume":"html-*","path":"data","from":"html-*"}]'}}
+container/web: {volumeMounts: [{subPath: data, readOnly: null}]}`
+	replicas := strings.Replace(site, "image: a", "image: a, scale: 2", 1)
 	run(t, []example{{
 		name: "a directory around a claim shows it", compose: backup, cluster: withDB,
 		want: `
@@ -71,17 +72,30 @@ container/web: {volumeMounts: [{subPath: data, readOnly: null}]}`,
 		compose: `services: {editor: {image: a, volumes: ["./html:/html"]}, web: {image: a, volumes: ["./html/index.html:/i:ro"]}}`,
 		want:    `container/web: {volumeMounts: [{subPath: data/index.html, readOnly: true}]}`,
 	}, {
-		name: "replicas keep rolling", files: page, compose: strings.Replace(site, "image: a", "image: a, scale: 2", 1),
-		remarks: []string{"is lost with the pod"}, want: ownCopy,
+		name: "replicas share a writable directory", files: page, compose: replicas,
+		remarks: []string{"all replicas run on one node", "with :ro, it would be a copy that allows replicas on several nodes"},
+		want:    shared + "\nDeployment/web: {spec: {strategy: {type: RollingUpdate}}}",
 	}, {
-		name: "a copy of 0.3 keeps rolling", compose: site, files: page, cluster: copied, want: ownCopy,
-		remarks: []string{"is lost with the pod", "the new conversion restarts them once: web"},
+		name: "replicas share a writable file", files: page, compose: strings.Replace(replicas, "./html:", "./html/index.html:", 1),
+		want: `{PersistentVolumeClaim/html-index-html-*: {}, pod/web: {affinity: {podAffinity: {}}}}`,
 	}, {
-		name: "also in later releases", compose: site, files: page, want: ownCopy,
-		cluster: deployed(t, example{compose: site, files: page, cluster: copied}),
+		name: "replicas spread with a read-only directory", files: page, compose: strings.Replace(replicas, ":/html", ":/html:ro", 1),
+		want: `{PersistentVolumeClaim/*: null, pod/web: {affinity: null, volumes: [{image: {}}]}}`,
 	}, {
-		name: "until the file asks for a claim", files: page, cluster: copied, want: `PersistentVolumeClaim/html-*: {}`,
-		compose: strings.Replace(site, "image: a", "image: a, x-shoal: {sync: [/html]}", 1),
+		name: "the pods of all nodes cannot share a directory", files: page,
+		compose:  strings.Replace(site, "image: a", "image: a, deploy: {mode: global}", 1),
+		refusals: []string{"cannot use the volume at /html on every node: add :ro"},
+	}, {
+		name: "replicas that need a node each cannot share a directory", files: page,
+		compose:  strings.Replace(replicas, "image: a", "image: a, network_mode: host", 1),
+		refusals: []string{"only one of them fits on a node: run one replica, or add :ro"},
+	}, {
+		name: "a writable file that no claim would get", files: page,
+		compose:  `services: {web: {image: a, volumes: ["./html:/html", "./html/index.html:/i"], x-shoal: {data: [/html]}}}`,
+		refusals: []string{"what the service writes to it would be lost: mount its directory, or add :ro"},
+	}, {
+		name: "a copy of 0.3 becomes a claim", compose: site, files: page, cluster: copied, want: shared,
+		remarks: []string{"the new conversion restarts them once: web"},
 	}, {
 		name: "a claim of 0.3 gets no local files", compose: site, files: page, cluster: deployedBy03(t, "empty-site"),
 		remarks: []string{"not copied without `x-shoal: {sync: [/html]}`", "web (with downtime)"},
@@ -114,6 +128,8 @@ func TestConvertAsksBeforeDataLeavesSight(t *testing.T) {
 		"another directory of the claim": {service("db", `"./d:/v"`), service("db", `"./d/sub:/v"`), "/v would no longer show", false},
 		"a removed mount":                {service("db", `"rows:/v"`), service("db"), "/v would no longer show", false},
 		"a renamed service's own volume": {service("db", "/v"), service("pg", "/v"), "services.pg.volumes: /v starts empty", false},
+		"more replicas":                  {before: service("db", "/v"), after: strings.Replace(service("db", "/v"), "image: a", "image: a, scale: 2", 1)},
+		"fewer replicas":                 {before: strings.Replace(service("db", "/v"), "image: a", "image: a, scale: 2", 1), after: service("db", "/v")},
 		"a path on the node":             {service("db", `"/srv/db:/v"`), service("db", `"rows:/v"`), "stays in the host path /srv/db", false},
 	} {
 		cluster := deployed(t, example{compose: c.before})

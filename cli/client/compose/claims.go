@@ -2,6 +2,7 @@ package compose
 
 import (
 	"cmp"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/composepod"
 	"shoal/internal/warning"
 )
 
@@ -91,7 +93,11 @@ func (c *converter) mountClaim(s *service, name, subPath string, v types.Service
 		return volume
 	}
 	if s.global {
-		c.refuse(s.key("volumes"), "mount a path on the nodes", "a service in global mode cannot use the volume at %s on every node", v.Target)
+		remedy := "mount a path on the nodes"
+		if v.Type == types.VolumeTypeBind && !v.ReadOnly {
+			remedy = "add :ro if the service only reads there, or " + remedy + s.howToSave(v.Target)
+		}
+		c.refuse(s.key("volumes"), remedy, "a service in global mode cannot use the volume at %s on every node", v.Target)
 	}
 	s.claims, s.shared = append(s.claims, name), append(s.shared, "volume "+name)
 	s.useVolume("the volume "+name, v.ReadOnly)
@@ -168,39 +174,97 @@ func (c *converter) mountDevice(s *service, key string, options types.Options, v
 
 func anonymousSource(s *service, target string) string { return "service " + s.name + " at " + target }
 
-// keepsAnonymousVolume reports whether an anonymous volume outlives a pod. Replicas cannot share one, and a one-shot service starts afresh.
-func (c *converter) keepsAnonymousVolume(s *service, target string) bool {
-	if !s.job && !s.global && s.GetScale() <= 1 {
+// keepsAnonymousVolume reports whether an anonymous volume outlives a pod. A one-shot service starts afresh, and a service in global mode can
+// have no claim. The runs of a schedule never overlap.
+func (c *converter) keepsAnonymousVolume(s *service, v types.ServiceVolumeConfig) bool {
+	switch {
+	case !s.job && !s.global && s.GetScale() <= 1:
+		return true
+	case s.isScheduled() && s.hasNewDefault(v.Target+" is now a claim"):
+		return true
+	case !s.job && !s.global && !v.ReadOnly && s.hasNewDefault("each replica now keeps "+v.Target+" in a claim"):
 		return true
 	}
 	if old := c.existingClaim(func(claim *corev1.PersistentVolumeClaim) bool {
-		return claim.Labels[ProjectLabel] == c.release && claim.Annotations[SourceAnnotation] == anonymousSource(s, target)
-	}); old != nil {
-		c.warn(warning.LostData, s.key("volumes"), "each pod gets a new volume at %s; the old data stays in the claim %s", target, old.Name)
+		return claim.Labels[ProjectLabel] == c.release && claim.Annotations[SourceAnnotation] == anonymousSource(s, v.Target)
+	}); old != nil { // findLosses asks for consent when the service leaves it
+		c.note(s.key("volumes"), "each pod gets a new volume at %s; the old data stays in the claim %s", v.Target, old.Name)
 	}
 	return false
 }
 
 func (c *converter) mountAnonymousVolume(s *service, v types.ServiceVolumeConfig) {
-	if !c.keepsAnonymousVolume(s, v.Target) {
-		template := &corev1.PersistentVolumeClaimTemplate{Spec: claimSpec(localClass, resource.MustParse(defaultSize))}
-		source := corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{VolumeClaimTemplate: template}}
-		s.seeded = append(s.seeded, s.mount(v.Target, source, corev1.VolumeMount{MountPath: v.Target, ReadOnly: v.ReadOnly, SubPath: dataDir}))
-		return
-	}
 	source := anonymousSource(s, v.Target)
 	name := withHash(Name(s.name+"-"+v.Target), hash(nil, source)[:6])
-	c.addClaim(s.key("volumes"), name, source, volumeExtension{}, false)
-	c.addMove(Move{Claim: name, Name: "the volume of " + s.Name + " at " + v.Target, Service: s.Name, Target: v.Target})
-	c.mountClaim(s, name, dataDir, v)
+	switch {
+	case !c.keepsAnonymousVolume(s, v):
+		s.mountEphemeral(v, nil)
+	case s.GetScale() > 1:
+		c.mountReplicaClaims(s, v, name)
+	default:
+		c.addClaim(s.key("volumes"), name, source, volumeExtension{}, false)
+		c.addMove(Move{Claim: name, Name: "the volume of " + s.Name + " at " + v.Target, Service: s.Name, Target: v.Target})
+		c.mountClaim(s, name, dataDir, v)
+	}
 }
 
-// mountImageVolumes keeps what the image declares with VOLUME, as Compose does when it re-creates a container. Where no claim is needed, the
-// node provides a directory.
+func (s *service) mountEphemeral(v types.ServiceVolumeConfig, annotations map[string]string) {
+	template := &corev1.PersistentVolumeClaimTemplate{Spec: claimSpec(localClass, resource.MustParse(defaultSize))}
+	template.Annotations = annotations
+	source := corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{VolumeClaimTemplate: template}}
+	s.seeded = append(s.seeded, s.mount(v.Target, source, corev1.VolumeMount{MountPath: v.Target, ReadOnly: v.ReadOnly, SubPath: dataDir}))
+}
+
+// mountReplicaClaims gives each replica a claim of its own, so the replicas still spread. The first has the claim of a single replica.
+func (c *converter) mountReplicaClaims(s *service, v types.ServiceVolumeConfig, first string) {
+	if s.GetScale() > maxReplicaClaims {
+		c.refuse(s.key("volumes"), "mount a tmpfs or a named volume there", "more than %d replicas cannot each have a claim at %s",
+			maxReplicaClaims, v.Target)
+		return
+	}
+	for i := range s.GetScale() {
+		source := anonymousSource(s, v.Target)
+		if i > 0 {
+			source += fmt.Sprintf(" (replica %d)", i+1)
+		}
+		s.replicaClaims = append(s.replicaClaims, c.addClaim(s.key("volumes"), composepod.ReplicaClaim(first, i), source, volumeExtension{}, false))
+	}
+	if c.isUnused(composepod.ReplicaClaim(first, 1)) {
+		c.note(s.key("volumes"), "each replica keeps %s in a claim of its own; if those files are disposable, mount a tmpfs there", v.Target)
+	}
+	s.mountEphemeral(v, map[string]string{composepod.ReplicaClaimAnnotation: first})
+}
+
+// maxReplicaClaims keeps a release within the size of its record.
+const maxReplicaClaims = 200
+
+// mountImageVolumes keeps what the image declares with VOLUME, as Compose does when it re-creates a container. Where no claim is possible,
+// the node provides a directory for the pod's life.
 func (c *converter) mountImageVolumes(s *service) {
-	for _, declared := range s.image.Volumes {
-		if target := path.Join("/", declared); !s.mounted(target) && c.keepsAnonymousVolume(s, target) {
+	for _, target := range s.imageVolumes() {
+		switch {
+		case s.mounted(target):
+		case s.isNodeImage() && s.keepsWritesAt(target): // the node may have stored the data in that mount before the image was known
+		case s.isNodeImage() && s.as07:
+		case c.keepsAnonymousVolume(s, types.ServiceVolumeConfig{Target: target}):
+			if s.isNodeImage() && s.GetScale() <= 1 {
+				s.hasNewDefault(target + " is now a claim")
+			}
 			c.mountAnonymousVolume(s, types.ServiceVolumeConfig{Target: target})
 		}
 	}
+}
+
+// imageVolumes returns the paths that the service's image declares.
+func (s *service) imageVolumes() (targets []string) {
+	for _, declared := range s.image.Volumes {
+		targets = append(targets, path.Join("/", declared))
+	}
+	return targets
+}
+
+// keepsWritesAt reports whether the innermost mount around a path is writable, and outlives the pod.
+func (s *service) keepsWritesAt(target string) bool {
+	around, inUpload := s.mountAround(target)
+	return !inUpload && !around.ReadOnly && storageAt(&s.pod.Spec, around.MountPath).volume != ""
 }

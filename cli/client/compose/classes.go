@@ -97,6 +97,9 @@ func (c *converter) chooseClasses() {
 			cluster = ""
 		}
 		names := claimsOf(group)
+		for _, s := range group {
+			names = append(names, s.replicaClaims...)
+		}
 		for _, name := range names {
 			if own := c.claims[name]; own != nil {
 				c.keepOrChangeClass(own, cmp.Or(own.settings.Class, project))

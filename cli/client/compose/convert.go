@@ -42,6 +42,8 @@ type converter struct {
 	// claims are the project's, by name.
 	claims         map[string]*ownClaim
 	volumeDefaults volumeDefaults
+	// For 0.7: as07 is set in the conversion with which introduceDefaults compares.
+	as07 bool
 }
 
 // service is a Compose service and the pod that it becomes.
@@ -64,6 +66,8 @@ type service struct {
 	// shared names what the pods have in common with all pods that use the same: claims, and paths on a node.
 	shared []string
 	claims []string
+	// replicaClaims each belong to one replica, and so tie no pods together.
+	replicaClaims []string
 	// node is the only node that may run the pods.
 	node string
 	// exclusive says why an old and a new pod cannot run at the same time, apart from their volumes.
@@ -85,6 +89,9 @@ type service struct {
 	rules   []annotations.SyncRule
 	// files are the targets of rules that deliver a single file.
 	files []string
+	// For 0.7: as07 is the converter's, and newDefaults are the reasons of hasNewDefault.
+	as07        bool
+	newDefaults []string
 }
 
 // serviceExtension is x-shoal of a service.
@@ -101,7 +108,7 @@ type serviceExtension struct {
 	Host   string   `json:"host" help:"The node that runs the service."`
 	Job    *bool    `json:"job" help:"Run once in each release."`
 	Data   []string `json:"data" help:"Mount points whose claims never get local files."`
-	Sync   []string `json:"sync" help:"Mount points whose claims get local files, where a copy is the default."`
+	Sync   []string `json:"sync" help:"Mount points whose claims get local files, also with :ro."`
 	Socket string   `json:"socket" enum:"drop" help:"Leave out an optional mount of the Docker socket."`
 
 	Schedule string `json:"schedule" help:"Run the service at these times, in cron's five fields and in the time zone of its variable TZ."`
@@ -119,8 +126,20 @@ const (
 
 // Convert converts the enabled services of a project. The objects have no namespace.
 func Convert(in Input) *Result {
+	c := convertServices(in, false)
+	c.introduceDefaults(in)
+	c.addWorkloads()
+	c.fitServiceQuota()
+	c.compareWithParent()
+	c.warnOfLiveDeliveries()
+	c.result.Findings = sortFindings(c.result.Findings)
+	return &c.result
+}
+
+// convertServices completes the pods, and adds all objects but the workloads.
+func convertServices(in Input, as07 bool) *converter {
 	c := &converter{
-		Input: in, release: Name(in.Project.Name),
+		Input: in, as07: as07, release: Name(in.Project.Name),
 		byName: map[string]*service{}, added: map[string]Object{}, ports: map[string][]publication{}, urls: map[string]*service{},
 		claims: map[string]*ownClaim{}, result: Result{SecretSources: map[string]string{}, Targets: map[string]variables.Target{}},
 	}
@@ -163,16 +182,12 @@ func Convert(in Input) *Result {
 	c.placeGroups()
 	c.findMoves()
 	c.addPolicies()
-	c.addWorkloads()
-	c.fitServiceQuota()
-	c.compareWithParent()
-	c.warnOfLiveDeliveries()
-	c.result.Findings = sortFindings(c.result.Findings)
-	return &c.result
+	c.nameJobs()
+	return c
 }
 
 func (c *converter) addService(config types.ServiceConfig) {
-	s := &service{ServiceConfig: config, name: ServiceName(config.Name), image: c.Images[config.Name]}
+	s := &service{ServiceConfig: config, name: ServiceName(config.Name), image: c.Images[config.Name], as07: c.as07}
 	for _, other := range c.services {
 		if other.name == s.name {
 			c.refuse(s.key(""), "rename one of the services", "this service and %s would both be named %s", other.Name, s.name)

@@ -26,6 +26,10 @@ type corpusProject struct {
 	Warnings []string
 	// Refusals are parts of the refusals that this version has for the project, also while it is deployed.
 	Refusals []string
+	// Restarts has the services to which this version gives other pods, each with a part of the reason in the plan.
+	Restarts map[string]string
+	// NewClaims are the sources of the claims that this version adds, and Losses the mount points for which it needs consent.
+	NewClaims, Losses []string
 
 	name, text string
 }

@@ -2,6 +2,7 @@ package compose_test
 
 import (
 	"cmp"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -83,11 +84,14 @@ func convertOver(in compose.Input, old stored) *compose.Result {
 	return compose.Convert(in)
 }
 
-// deployOver is convertOver for a project that needs no consent.
-func deployOver(t *testing.T, in compose.Input, old stored) (stored, *compose.Result) {
+// deployOver is convertOver for a project that needs no consent, except to the losses at some mount points.
+func deployOver(t *testing.T, in compose.Input, old stored, consent ...string) (stored, *compose.Result) {
 	t.Helper()
 	result := convertOver(in, old)
-	if err := result.Err(); err != nil || len(result.Losses)+len(result.Migrations) > 0 {
+	isExpected := slices.EqualFunc(result.Losses, consent, func(loss compose.Finding, target string) bool {
+		return strings.Contains(loss.Message, " "+target+" ")
+	})
+	if err := result.Err(); err != nil || !isExpected || len(result.Migrations) > 0 {
 		t.Fatalf("the deployment is refused, or needs consent: %v %v %v", err, result.Losses, result.Migrations)
 	}
 	checkResult(t, result)
@@ -145,6 +149,41 @@ func wantNoDisruption(t *testing.T, old, next stored, freeServices *int64) {
 	}
 }
 
+// undisturbed returns the objects of a release without those that the project's file says this version changes. No Job is among these.
+func (p corpusProject) undisturbed(objects stored) stored {
+	objects = maps.Clone(objects)
+	maps.DeleteFunc(objects, func(_ string, object runtime.Object) bool {
+		switch o := object.(type) {
+		case *appsv1.Deployment:
+			return p.Restarts[o.Name] != ""
+		case *batchv1.CronJob:
+			return p.Restarts[o.Name] != ""
+		case *corev1.PersistentVolumeClaim:
+			return slices.Contains(p.NewClaims, o.Annotations[compose.SourceAnnotation])
+		}
+		return false
+	})
+	return objects
+}
+
+// wantRestarts checks that the stated restarts happen, and that the plan gives their reasons.
+func (p corpusProject) wantRestarts(t *testing.T, old, next stored, result *compose.Result) {
+	t.Helper()
+	for service, reason := range p.Restarts {
+		pods := func(objects stored) any {
+			return essence(cmp.Or(objects["Deployment/"+service], objects["CronJob/"+service]))
+		}
+		if pods(next) == nil || equality.Semantic.DeepEqual(pods(old), pods(next)) {
+			t.Errorf("%s does not restart", service)
+		}
+		if !slices.ContainsFunc(result.Findings, func(f compose.Finding) bool {
+			return strings.HasPrefix(f.Key+".", "services."+service+".") && strings.Contains(f.Message, reason)
+		}) {
+			t.Errorf("the plan does not say of %s: %q: %v", service, reason, result.Findings)
+		}
+	}
+}
+
 func wantAllJobsRun(t *testing.T, old, next stored) {
 	t.Helper()
 	if len(next.jobs()) == 0 || slices.ContainsFunc(next.jobs(), func(name string) bool { return old[name] != nil }) {
@@ -164,25 +203,26 @@ func TestUnchangedProjectsStayUnchanged(t *testing.T) {
 					wantRefusals(t, convertOver(in, old), project.Refusals...)
 					return
 				}
-				next, result := deployOver(t, in, old)
-				wantNoDisruption(t, old, next, in.Cluster.FreeServices)
+				next, result := deployOver(t, in, old, project.Losses...)
+				project.wantRestarts(t, old, next, result)
+				wantNoDisruption(t, project.undisturbed(old), project.undisturbed(next), in.Cluster.FreeServices)
 				if again, _ := deployOver(t, in, next); !equality.Semantic.DeepEqual(next, again) {
 					t.Errorf("a second deployment changes the release:\n%s", diff.Diff(next, again))
 				}
 				if strings.HasSuffix(conversion, "/edit") {
 					wantWarnings(t, result, project.Warnings...)
-					withOldPeers, _ := deployOver(t, project.input(t, "edit"), old)
-					wantNoDisruption(t, old, withOldPeers, nil)
+					withOldPeers, _ := deployOver(t, project.input(t, "edit"), old, project.Losses...)
+					wantNoDisruption(t, project.undisturbed(old), project.undisturbed(withOldPeers), nil)
 				}
 
 				name := in.Project.ServiceNames()[0]
 				service := in.Project.Services[name]
 				service.Environment = types.MappingWithEquals{"EDITED": new("1")}
 				in.Project.Services[name] = service
-				for _, before := range []stored{old, next} {
-					changed, _ := deployOver(t, in, before)
-					wantAllJobsRun(t, before, changed)
-				}
+				changed, _ := deployOver(t, in, old, project.Losses...)
+				wantAllJobsRun(t, old, changed)
+				changed, _ = deployOver(t, in, next)
+				wantAllJobsRun(t, next, changed)
 			})
 		}
 	}
@@ -205,11 +245,11 @@ func corpusProjectNamed(t *testing.T, name string) corpusProject {
 	return projects[slices.IndexFunc(projects, func(p corpusProject) bool { return p.name == name })]
 }
 
-// A team with clients of both versions must not run its Jobs at each change of the client.
+// A team with clients of both versions must not run its Jobs at each change of the client. That cannot hold where the clients' pods differ.
 func TestNewJobsHaveTheNamesOfTheLastRelease(t *testing.T) {
 	last := releasedConversions[len(releasedConversions)-2]
 	for _, project := range readCorpus(t, corpusDir) {
-		if slices.Contains(*cmp.Or(project.DeployedBy, &releasedConversions), last) {
+		if slices.Contains(*cmp.Or(project.DeployedBy, &releasedConversions), last) && len(project.Restarts) == 0 {
 			fresh, _ := deployOver(t, project.input(t, "admin"), nil)
 			if want := project.recorded(t, last).jobs(); !slices.Equal(fresh.jobs(), want) {
 				t.Errorf("%s has the Jobs %v, want %v", project.name, fresh.jobs(), want)

@@ -102,6 +102,9 @@ func storageAt(pod *corev1.PodSpec, target string) storage {
 	switch mount, source := mountAt(pod, target); {
 	case source.PersistentVolumeClaim != nil:
 		return storage{"claim " + source.PersistentVolumeClaim.ClaimName, source.PersistentVolumeClaim.ClaimName, mount.SubPath}
+	case composepod.FirstReplicaClaim(source) != "":
+		first := composepod.FirstReplicaClaim(source)
+		return storage{"claim " + first, first, mount.SubPath}
 	case source.NFS != nil:
 		return storage{volume: "NFS share " + source.NFS.Server + ":" + path.Join(source.NFS.Path, mount.SubPath)}
 	case source.HostPath != nil && !mount.ReadOnly && !isOnEveryNode(source.HostPath.Path):

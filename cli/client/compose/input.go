@@ -21,6 +21,7 @@ import (
 
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/imagename"
 	"shoal/peer/apps/release/variables"
 	"shoal/peer/wire/releaseapi"
 )
@@ -143,6 +144,7 @@ type Node struct {
 	Name, Architecture string
 	Addresses          []string
 	Guest              bool
+	ImageVolumes       imagename.Volumes
 }
 
 // Cluster is the state that the conversion depends on. A nil slice or map is unknown, for lack of a connection or a permission, and the checks
@@ -255,6 +257,10 @@ type Result struct {
 	// Losses are the mount points that would no longer show their data. They need the user's consent.
 	Losses  []Finding
 	Uploads []Upload
+	// Mirrored are the claims whose deliveries have delivery.Offer.Mirror.
+	Mirrored []string
+	// For 0.7: Copies are the services with a loss because each pod has a copy of a writable path, by the names of their objects.
+	Copies []string
 	// SecretSources name the file, secret or config that each Secret holds, by the name of the Secret.
 	SecretSources map[string]string
 	// Targets say where the variables of services, secrets and configs end up, by their keys in the Compose file.

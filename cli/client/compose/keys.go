@@ -89,9 +89,9 @@ var ruleGroups = []struct {
 	{"services.*.ports.[].", "name", rule{verdict: silent}},
 
 	{"services.*.", "volumes", rule{}},
-	{"services.*.volumes.[].", `bind bind.create_host_path bind.propagation image image.subpath read_only source target tmpfs tmpfs.size type
-		volume volume.nocopy volume.subpath`, rule{}},
-	{"services.*.volumes.[].", "bind.selinux consistency tmpfs.mode volume.labels", rule{verdict: silent}},
+	{"services.*.volumes.[].", `bind bind.create_host_path bind.propagation image image.subpath read_only source target tmpfs tmpfs.mode tmpfs.size
+		type volume volume.nocopy volume.subpath`, rule{}},
+	{"services.*.volumes.[].", "bind.selinux consistency volume.labels", rule{verdict: silent}},
 	{"services.*.volumes.[].", "bind.recursive", rule{warned, "a bind mount includes the mounts below it", ""}},
 	{"services.*.secrets.[].", "source target mode uid gid", rule{}},
 	{"services.*.configs.[].", "source target mode uid gid", rule{}},

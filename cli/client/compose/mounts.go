@@ -8,7 +8,6 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 
 	"shoal/internal/rules/annotations"
 	"shoal/peer/apps/release/variables"
@@ -26,7 +25,7 @@ func (c *converter) convertMounts(s *service) {
 		case v.Type == types.VolumeTypeVolume:
 			c.mountAnonymousVolume(s, v)
 		case v.Type == types.VolumeTypeTmpfs:
-			s.mountMemory(v.Target, size(cmp.Or(v.Tmpfs, &types.ServiceVolumeTmpfs{}).Size))
+			c.mountTmpfsVolume(s, v)
 		case v.Type == types.VolumeTypeImage:
 			image := c.Images[MountedImage(v.Source)]
 			s.usePullSecret(image.PullSecret)
@@ -108,36 +107,12 @@ func (s *service) mounted(target string) bool {
 		slices.ContainsFunc(s.uploads, func(v types.ServiceVolumeConfig) bool { return v.Target == target })
 }
 
-func (s *service) mountMemory(target string, limit *resource.Quantity) {
-	dir := &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}
-	if !limit.IsZero() {
-		dir.SizeLimit = limit
-	}
-	s.mount(target, corev1.VolumeSource{EmptyDir: dir}, corev1.VolumeMount{MountPath: target})
-}
-
 func imageSource(reference string) corev1.VolumeSource {
 	return corev1.VolumeSource{Image: &corev1.ImageVolumeSource{Reference: reference, PullPolicy: corev1.PullIfNotPresent}}
 }
 
 func (s *service) mountImage(hint, reference, target, subPath string) {
 	s.mount(hint, imageSource(reference), corev1.VolumeMount{MountPath: target, SubPath: strings.TrimPrefix(subPath, "/"), ReadOnly: true})
-}
-
-func (c *converter) mountTmpfs(s *service) {
-	for _, entry := range s.Tmpfs {
-		target, options, _ := strings.Cut(entry, ":")
-		var limit types.UnitBytes
-		for option := range strings.SplitSeq(options, ",") {
-			if text, isSize := strings.CutPrefix(option, "size="); isSize && limit.DecodeMapstructure(text) != nil {
-				c.refuse(s.key("tmpfs"), "write a size such as 64m", "%s is not a size in bytes", option)
-			}
-		}
-		s.mountMemory(target, size(limit))
-	}
-	if s.ShmSize > 0 && !s.mounted("/dev/shm") {
-		s.mountMemory("/dev/shm", size(s.ShmSize))
-	}
 }
 
 // onEveryNode are paths that describe a node instead of holding a service's data.

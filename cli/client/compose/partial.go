@@ -14,6 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/composepod"
 	"shoal/internal/writers"
 	"shoal/peer/wire/releaseapi"
 )
@@ -87,6 +88,9 @@ func (p Part) uses() (ids []string) {
 	for _, volume := range p.Pod.Spec.Volumes {
 		if claim := volume.PersistentVolumeClaim; claim != nil {
 			ids = append(ids, idOf(kindClaim, claim.ClaimName))
+		}
+		for i, first := 0, composepod.FirstReplicaClaim(volume.VolumeSource); first != "" && i < maxReplicaClaims; i++ {
+			ids = append(ids, idOf(kindClaim, composepod.ReplicaClaim(first, i))) // `peer compose scale` may have left more claims than replicas
 		}
 	}
 	return ids

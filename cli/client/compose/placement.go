@@ -196,7 +196,11 @@ func (c *converter) groups(forHostProxy bool) (groups [][]*service) {
 func (c *converter) homes(group []*service) (nodes []string) {
 	for _, s := range group {
 		nodes = append(nodes, s.node)
-		for _, claim := range s.claims {
+		claims := s.claims
+		if len(group) > 1 || len(s.shared) > 0 {
+			claims = slices.Concat(claims, s.replicaClaims)
+		}
+		for _, claim := range claims {
 			nodes = append(nodes, c.homeOf(claim))
 		}
 	}
@@ -256,7 +260,8 @@ func (c *converter) placeGroup(group []*service) {
 		}
 		c.note(s.key(""), "all replicas run on one node")
 		if len(s.container.Ports) > 0 || s.pod.Spec.HostNetwork || s.deploy.Placement.MaxReplicas == 1 {
-			c.refuse(s.key("deploy.replicas"), "run one replica", "the replicas must share a node, but only one of them fits on a node")
+			c.refuse(s.key("deploy.replicas"), "run one replica, or add :ro to the local paths that the service only reads",
+				"the replicas must share a node, but only one of them fits on a node")
 		}
 	}
 }
@@ -329,7 +334,7 @@ const selectedNode = "volume.kubernetes.io/selected-node"
 // checkClaimNodes refuses a move that would stop a service and then leave it pending.
 func (c *converter) checkClaimNodes(group []*service, node string) {
 	for _, s := range group {
-		for _, name := range s.claims {
+		for _, name := range slices.Concat(s.claims, s.replicaClaims) {
 			if home := c.homeOf(name); home != "" && home != node {
 				c.refuse(s.key(""), "keep the service on "+home, "it cannot run on %s, because the claim %s is on %s", node, name, home)
 			}

@@ -25,8 +25,8 @@ func (c *converter) convertProcess(s *service) {
 	s.container.ImagePullPolicy = corev1.PullIfNotPresent
 	if s.PullPolicy == types.PullPolicyNever && s.Build == nil && s.image.Reference == "" {
 		s.container.ImagePullPolicy = corev1.PullNever
-		c.warn(warning.LostData, s.key("pull_policy"),
-			"the image must be on the nodes, and is not inspected: declare its volumes and health check in the Compose file")
+		s.image.Volumes = c.volumesOnNodes(s.Image)
+		c.warn(warning.Incomplete, s.key("pull_policy"), "the image must be on the nodes, and its health check is not read: declare it in the file")
 	}
 	s.usePullSecret(s.image.PullSecret)
 	c.convertCommand(s)
@@ -39,6 +39,18 @@ func (c *converter) convertProcess(s *service) {
 	c.convertUlimits(s)
 	c.annotate(s.pod.Annotations, s.key("labels"), s.Labels)
 	c.annotate(s.pod.Annotations, s.key("annotations"), s.Annotations)
+}
+
+// isNodeImage reports whether only the nodes have the service's image.
+func (s *service) isNodeImage() bool { return s.container.ImagePullPolicy == corev1.PullNever }
+
+// volumesOnNodes returns the paths that an image declares on any node.
+func (c *converter) volumesOnNodes(image string) (paths []string) {
+	for _, node := range c.Cluster.Nodes {
+		paths = append(paths, node.ImageVolumes.Of(image)...)
+	}
+	slices.Sort(paths)
+	return slices.Compact(paths)
 }
 
 func (s *service) usePullSecret(name string) {
@@ -56,7 +68,7 @@ func (c *converter) convertCommand(s *service) {
 		if command, args = args, nil; command == nil {
 			command = s.image.Cmd
 		}
-		if len(command) == 0 && (s.image.Reference != "" || s.Command != nil || s.container.ImagePullPolicy == corev1.PullNever) {
+		if len(command) == 0 && (s.image.Reference != "" || s.Command != nil || s.isNodeImage()) {
 			c.refuse(s.key("entrypoint"), "set command", "the entrypoint is empty, and there is no command")
 		}
 	case command == nil && args != nil && len(args) == 0:

@@ -76,13 +76,23 @@ func TestProjectsOfEarlyReleasesKeepTheirData(t *testing.T) {
 			t.Run(project.name+"/"+conversion, func(t *testing.T) {
 				release, role, _ := strings.Cut(conversion, "/")
 				old, in := deployedBy(t, release, project.name), project.input(t, role)
-				next, _ := deployOver(t, in, old)
+				var consent []string
+				if release != "0.3" { // its copies were read-only
+					consent = project.Losses
+				}
+				next, _ := deployOver(t, in, old, consent...)
 				for name, before := range old {
 					if strings.HasPrefix(name, "PersistentVolumeClaim/") && !equality.Semantic.DeepEqual(essence(before), essence(next[name])) {
 						t.Errorf("%s changes:\n%s", name, diff.Diff(essence(before), essence(next[name])))
 					}
 				}
-				if before, after := dataMounts(old), dataMounts(next); !equality.Semantic.DeepEqual(before, after) {
+				before, after := dataMounts(old), dataMounts(next)
+				maps.DeleteFunc(after, func(mount string, _ any) bool { // a writable copy becomes a claim
+					return before[mount] == nil && slices.ContainsFunc(project.NewClaims, func(source string) bool {
+						return strings.HasSuffix(source, "."+mount[strings.Index(mount, ":")+1:])
+					})
+				})
+				if !equality.Semantic.DeepEqual(before, after) {
 					t.Errorf("the mounts change:\n%s", diff.Diff(before, after))
 				}
 				again, _ := deployOver(t, in, next)

@@ -64,7 +64,7 @@ func (c *converter) findRoots() {
 			root.syncs = true
 		case root != nil, local.Kind != File && local.Kind != Directory, local.Size > MaxUploadSize:
 		case slices.ContainsFunc(withFiles, func(other *dataRoot) bool { return other.name == b.name }):
-		case asked || !b.ReadOnly && !b.service.mustStayCopy(b.ServiceVolumeConfig):
+		case asked || !b.ReadOnly && b.service.sharesWrites(b):
 			withFiles = append(withFiles, &dataRoot{name: b.name, syncs: true})
 		}
 	}
@@ -87,9 +87,35 @@ func (c *converter) delivers(root *dataRoot, name string) bool {
 	return root.syncs && !c.isDeclaredData(name)
 }
 
-// mustStayCopy reports whether a claim would take rolling updates and the choice of a node from a service that relies on them.
-func (s *service) mustStayCopy(v types.ServiceVolumeConfig) bool {
+// avoidsClaim reports whether a claim would take rolling updates and the choice of a node from a service that relies on them.
+func (s *service) avoidsClaim(v types.ServiceVolumeConfig) bool {
 	return s.global || s.GetScale() > 1 || s.copiesAsBefore(v)
+}
+
+// mustStayCopy reports whether a mount does not show the claims below it. What a service writes needs a claim in any case.
+func (s *service) mustStayCopy(v types.ServiceVolumeConfig) bool {
+	return (v.ReadOnly || s.as07) && s.avoidsClaim(v)
+}
+
+// sharesWrites reports whether a writable path with files gets a claim. For 0.7: it made a copy for each pod instead.
+func (s *service) sharesWrites(b bind) bool {
+	return !s.avoidsClaim(b.ServiceVolumeConfig) || s.hasNewDefault(b.name+" is now a claim, which keeps what the service writes")
+}
+
+// isMirrored reports whether replicas can write to a root. That is often code with a cache beside it, so a
+// deletion must arrive whatever the service has written. x-shoal.sync marks the path as data.
+func (c *converter) isMirrored(root *dataRoot) bool {
+	ofReplicas := false
+	for _, b := range c.binds {
+		switch {
+		case b.name != root.name:
+		case b.listedIn(b.service.shoal.Sync):
+			return false
+		case !b.ReadOnly && b.service.GetScale() > 1:
+			ofReplicas = true
+		}
+	}
+	return ofReplicas
 }
 
 // locate returns the absolute, slash-separated path for a name on this machine.

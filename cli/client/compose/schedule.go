@@ -2,8 +2,6 @@ package compose
 
 import (
 	"cmp"
-	"path"
-	"slices"
 	"strings"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -57,31 +55,10 @@ func (c *converter) timeZone(s *service) string {
 	return zone
 }
 
-// warnOfTemporaryVolumes names the anonymous volumes, and those of the image, because a dump into one succeeds and is lost.
-func (c *converter) warnOfTemporaryVolumes(s *service) {
-	var targets []string
-	for _, mount := range s.container.VolumeMounts {
-		isTemporary := func(v corev1.Volume) bool { return v.Name == mount.Name && v.Ephemeral != nil }
-		if !mount.ReadOnly && slices.ContainsFunc(s.pod.Spec.Volumes, isTemporary) {
-			targets = append(targets, mount.MountPath)
-		}
-	}
-	for _, declared := range s.image.Volumes {
-		if target := path.Join("/", declared); !s.mounted(target) {
-			targets = append(targets, target)
-		}
-	}
-	if len(targets) > 0 {
-		c.warn(warning.LostData, s.key("volumes"), "what a run writes to %s is lost, because each run gets a new anonymous volume; mount a named "+
-			"volume to keep it, or a tmpfs", strings.Join(targets, " and "))
-	}
-}
-
 func (c *converter) addCronJob(s *service, meta metav1.ObjectMeta) {
 	if s.GetScale() == 0 {
 		return
 	}
-	c.warnOfTemporaryVolumes(s)
 	run := batchv1.JobTemplateSpec{ObjectMeta: c.meta(s, ""), Spec: s.jobSpec()}
 	// A run that loses its node or its container, or is evicted, starts again and uses up no retry.
 	run.Spec.PodFailurePolicy = &batchv1.PodFailurePolicy{Rules: []batchv1.PodFailurePolicyRule{{

@@ -66,7 +66,13 @@ CronJob/weekend: {spec: {schedule: "0 3 * * 6,0"}}`,
 services:
   dump: {image: db, volumes: [/dumps, "kept:/kept"], x-shoal: {schedule: "@daily"}}
 volumes: {kept: {}}`,
-		remarks: []string{"dump.volumes: what a run writes to /dumps and /data is lost"},
+		want: `
+PersistentVolumeClaim/dump-data-*: {}
+PersistentVolumeClaim/dump-dumps-*: {}
+CronJob/dump:
+  spec:
+    jobTemplate:
+      spec: {template: {spec: {volumes: [{persistentVolumeClaim: {}}, {persistentVolumeClaim: {}}, {persistentVolumeClaim: {}}]}}}`,
 	}, {
 		name: "mistakes",
 		compose: `

@@ -3,7 +3,6 @@ package compose
 import (
 	"slices"
 
-	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/annotations"
@@ -39,19 +38,4 @@ func (s *service) deliversChangeTo(mount corev1.VolumeMount) bool {
 		// The name of a volume has the hash of its source.
 		return overlaps && rule.From != "" && volumeNamed(&s.deployed.Spec, rule.From).Name == ""
 	})
-}
-
-// warnOfInheritedClaim warns if replicas share a directory with files only because an earlier release gave it a claim.
-func (c *converter) warnOfInheritedClaim(s *service, root *dataRoot, v types.ServiceVolumeConfig) {
-	local := c.Project.Paths[v.Source]
-	if v.ReadOnly || s.GetScale() <= 1 || !local.fitsUpload() || local.Name != root.name || !c.delivers(root, root.name) {
-		return
-	}
-	asksForClaim := slices.ContainsFunc(c.binds, func(b bind) bool {
-		return b.name == root.name && (b.listedIn(b.service.shoal.Sync) || !b.ReadOnly && !b.service.mustStayCopy(b.ServiceVolumeConfig))
-	})
-	if !asksForClaim {
-		c.warn(warning.LostData, s.key("volumes"), "the replicas share %s only because its claim exists; in a new namespace, each pod gets its own "+
-			"copy, and loses what it writes; `x-shoal: {sync: [%s]}` shares it everywhere", local.Name, v.Target)
-	}
 }

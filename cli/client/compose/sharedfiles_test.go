@@ -11,8 +11,6 @@ import (
 func TestPlanWarnsOfSharedFiles(t *testing.T) {
 	const (
 		live      = "services.web.volumes: the changed files take effect at /app.php in the running pods at once"
-		inherited = "services.web.volumes: the replicas share ./app.php only because its claim exists"
-		copies    = "services.web.volumes: each pod gets its own copy of ./app.php"
 		single    = `web: {image: a, volumes: ["./app.php:/app.php"]}`
 		rolling   = `web: {image: a, volumes: ["./app.php:/app.php"], x-shoal: {rolling: true}}`
 		readOnly  = `web: {image: a, volumes: ["./app.php:/app.php:ro"]}`
@@ -30,8 +28,8 @@ func TestPlanWarnsOfSharedFiles(t *testing.T) {
 		"a read-only copy":            {readOnly, readOnly, "second", nil},
 		"a Job delivers first":        {migration, migration, "second", []string{live}},
 		"replicas with x-shoal.sync":  {synced, synced, "second", []string{live}},
-		"replicas with copies":        {replicas, replicas, "second", []string{copies}},
-		"replicas that were once one": {single, replicas, "first", []string{inherited}},
+		"replicas":                    {replicas, replicas, "second", []string{live}},
+		"replicas that were once one": {single, replicas, "first", nil},
 		"replicas that ask to go on":  {single, synced, "first", nil},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -80,6 +80,8 @@ func (c *converter) strategy(s *service) appsv1.DeploymentStrategy {
 	rolling := &appsv1.RollingUpdateDeployment{MaxSurge: s.step(), MaxUnavailable: new(intstr.FromInt32(0))}
 	if order == stopFirst || s.deploy.Placement.MaxReplicas == 1 || s.avoidsSurge() {
 		rolling.MaxSurge, rolling.MaxUnavailable = rolling.MaxUnavailable, rolling.MaxSurge
+	} else if len(s.replicaClaims) > 0 { // a new pod needs the claims of an old one, and the file has not accepted that all stop at once
+		rolling.MaxSurge, rolling.MaxUnavailable = rolling.MaxUnavailable, new(intstr.FromInt32(1))
 	}
 	return appsv1.DeploymentStrategy{Type: appsv1.RollingUpdateDeploymentStrategyType, RollingUpdate: rolling}
 }

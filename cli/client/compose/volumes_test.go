@@ -77,9 +77,22 @@ Deployment/db: {spec: {strategy: {type: Recreate}}}`,
 container/db: {volumeMounts: [{mountPath: /cache}, {mountPath: /logs}, {mountPath: /var/lib/db}]}
 PersistentVolumeClaim/db-cache-*: {}
 PersistentVolumeClaim/db-logs-*: {}
-PersistentVolumeClaim/web-*: null
-pod/web: {volumes: [{ephemeral: {}}], affinity: null}
-Deployment/web: {spec: {strategy: {type: RollingUpdate}}}`,
+PersistentVolumeClaim/web-cache-*-2: {metadata: {annotations: {compose.shoal.io/source: service web at /cache (replica 2)}}}
+PersistentVolumeClaim/web-logs-*-2: {}
+pod/web:
+  affinity: null
+  volumes:
+    - {ephemeral: {volumeClaimTemplate: {metadata: {annotations: {compose.shoal.io/replica-claim: web-cache-*}}}}}
+    - {ephemeral: {volumeClaimTemplate: {metadata: {annotations: {compose.shoal.io/replica-claim: web-logs-*}}}}}
+Deployment/web: {spec: {strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}}}`,
+	}, {
+		name:    "the claims of replicas follow the project's class",
+		compose: `{x-shoal: {volumes: {class: replicated}}, services: {web: {image: a, scale: 2, volumes: [/cache]}}}`,
+		want:    `PersistentVolumeClaim/web-cache-*-2: {spec: {storageClassName: replicated}}`,
+	}, {
+		name:    "a tmpfs stands in for the claims of replicas",
+		compose: `services: {web: {image: a, scale: 2, tmpfs: /logs}}`, images: map[string]compose.Image{"web": {Volumes: []string{"/logs"}}},
+		want: `{PersistentVolumeClaim/*: null, Deployment/web: {spec: {strategy: {rollingUpdate: {maxSurge: 1}}}}}`,
 	}, {
 		name:    "missing and empty directories are data",
 		compose: `services: {db: {image: a, volumes: ["./data:/a", "./data/wal:/b", "./empty:/c"]}}`,
@@ -133,12 +146,6 @@ pod/db:
 	}, {
 		name: "a host path on several nodes", compose: hostPath, cluster: nodes("amd64", "amd64"),
 		refusals: []string{"host path /srv/db differs from node to node: name the node in x-shoal.host"},
-	}, {
-		name:    "memory",
-		compose: `services: {web: {image: a, tmpfs: ["/run:size=16M,mode=1750"], shm_size: 1g, volumes: [{type: tmpfs, target: /tmp}]}}`,
-		want: `
-container/web: {volumeMounts: [{mountPath: /dev/shm}, {mountPath: /run}, {mountPath: /tmp}]}
-pod/web: {volumes: [{emptyDir: {medium: Memory, sizeLimit: 1Gi}}, {emptyDir: {sizeLimit: 16Mi}}, {emptyDir: {sizeLimit: null}}]}`,
 	}, {
 		name: "secrets and configs",
 		compose: `

@@ -107,7 +107,6 @@ func (c *converter) convertRestart(s *service) {
 }
 
 func (c *converter) addWorkloads() {
-	c.nameJobs()
 	for _, s := range c.services {
 		meta := c.meta(s, s.workload)
 		meta.Annotations = map[string]string{}

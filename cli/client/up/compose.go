@@ -48,6 +48,9 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 		return err
 	}
 	d.deployed = len(in.Cluster.Workloads) > 0
+	for i, w := range in.Cluster.Workloads { // a service that runs again anyway need not keep its pod
+		in.Cluster.Workloads[i].Exited = w.Exited && !slices.Contains(c.Docker.Exited, w.Labels[compose.ServiceLabel])
+	}
 	c.acceptRisks(std, &in)
 	in.Salt = []byte(d.images.next.Salt)
 	d.images.keepOwner()
@@ -174,6 +177,7 @@ func (d *deployment) adopt(result *compose.Result) error {
 	}
 	d.findings = d.redacted(result.Findings)
 	d.losses = result.Losses
+	d.mirrored = result.Mirrored
 	d.unserved = result.Unserved
 	d.targets = result.Targets
 	d.moves = result.Moves

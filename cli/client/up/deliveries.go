@@ -144,6 +144,7 @@ func (all *deliveries) offer(ctx context.Context, service string, use delivery.U
 	key := "services." + service + ".volumes"
 	upload, isUpload := all.images.packed[delivery.ImageOf(use.Source)]
 	offer := delivery.Offer{Files: delivery.Inventory{}, Checkout: checkoutOf(all.releases.Origin), NoDelete: all.oneOff}
+	offer.Mirror = slices.Contains(all.mirrored, use.Claim)
 	switch {
 	case isUpload:
 		names, err := upload.selection.Files(upload.source)

@@ -29,6 +29,9 @@ func (a *App) WithEdits(ctx context.Context, std stdio.Streams, services []strin
 	d := &deployment{target: a.target}
 	defer func() { _ = d.images.close() }() // only temporary files
 	edited, err := c.prepareEdits(ctx, std, a.Files, services, d)
+	if errors.Is(err, errCopies) {
+		return err
+	}
 	if err != nil {
 		return d.withoutEdits(ctx, std, err, handle)
 	}
@@ -96,6 +99,9 @@ func mountsLocalFiles(files *compose.Project, services []string) bool {
 	return false
 }
 
+// For 0.7: its copies take no edits, and a restart would delete what the pods wrote.
+var errCopies = errors.New("each pod has its own copy of a writable path, so nothing was changed: `peer up` says how to save those, and replaces them")
+
 // prepareEdits fills d with the deployed objects, in which the services have this machine's files. It returns the services that change.
 func (c *Command) prepareEdits(ctx context.Context, std stdio.Streams, files *compose.Project, services []string,
 	d *deployment) (edited []string, err error) {
@@ -113,6 +119,10 @@ func (c *Command) prepareEdits(ctx context.Context, std stdio.Streams, files *co
 			finding.Severity == compose.Refusal && slices.Contains(services, compose.ServiceName(name)) {
 			return nil, errors.New(finding.Message)
 		}
+	}
+	d.mirrored = result.Mirrored
+	if i := slices.IndexFunc(services, func(name string) bool { return slices.Contains(result.Copies, name) }); i >= 0 {
+		return nil, fmt.Errorf("%s: %w", services[i], errCopies)
 	}
 	var converted []compose.Part
 	for _, object := range result.Objects {

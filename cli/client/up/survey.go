@@ -17,6 +17,7 @@ import (
 
 	"shoal/cli/client/compose"
 	"shoal/internal/rules/guest"
+	"shoal/internal/rules/imagename"
 	"shoal/internal/rules/visitors"
 	"shoal/peer/wire/adminapi"
 	"shoal/peer/wire/releaseapi"
@@ -161,6 +162,7 @@ func publishes(project *compose.Project) bool {
 func nodesOf(all []corev1.Node) (nodes []compose.Node) {
 	for _, node := range all {
 		entry := compose.Node{Name: node.Name, Architecture: node.Labels[corev1.LabelArchStable], Guest: guest.Is(&node)}
+		entry.ImageVolumes = imagename.ParseVolumes(node.Annotations[imagename.VolumesAnnotation])
 		for _, address := range node.Status.Addresses {
 			entry.Addresses = append(entry.Addresses, address.Address)
 		}

@@ -68,6 +68,7 @@ type deployment struct {
 	manifests []releaseapi.Manifest
 	// findings, losses and images are set for a Compose project.
 	findings, losses []compose.Finding
+	mirrored         []string // compose.Result.Mirrored
 	images           *imageSet
 	// variables are those of a Compose project, and inputs, which may be nil, those of its last deployment.
 	variables *load.Variables

@@ -71,6 +71,27 @@ func TestFateOfAMissingFile(t *testing.T) {
 	}
 }
 
+func TestMirrorDeletesWithoutGit(t *testing.T) {
+	file := Names{"file"}
+	for _, c := range []struct {
+		class    Class
+		checkout string
+		want     Outcome
+	}{
+		{Unversioned, "laptop", Outcome{Deleted: file}},
+		{Untracked, "laptop", Outcome{Deleted: file}},
+		{Unversioned, "ci", Outcome{DeletedUnlessWritten: file}},
+		{Untracked, "ci", Outcome{Kept: file}},
+		{Data, "laptop", Outcome{Kept: file}},
+	} {
+		s := &site{T: t}
+		s.release("1", Offer{Files: inventory(c.class, "file"), Checkout: "laptop", Mirror: true})
+		if _, got := s.release("2", Offer{Files: Inventory{}, Checkout: c.checkout, Mirror: true}); !reflect.DeepEqual(got, c.want) {
+			t.Errorf("class %d, missing in %s: %+v, want %+v", c.class, c.checkout, got, c.want)
+		}
+	}
+}
+
 // An archive has no Git that could say so again: https://github.com/openonion/connectonion/issues/911
 func TestKeptFilesStayData(t *testing.T) {
 	s := &site{T: t}

@@ -37,6 +37,8 @@ type Offer struct {
 	Checkout string
 	// NoDelete leaves deletions to the next release.
 	NoDelete bool
+	// Mirror deletes a file that has left the checkout that delivered it, also without Git and beside files that a service wrote.
+	Mirror bool
 	// Revert and RevertTo are those of the Step.
 	Revert   bool
 	RevertTo int64
@@ -59,9 +61,9 @@ const (
 )
 
 // fate returns the list for a file that the offer lacks.
-func (o *Outcome) fate(class Class, sameCheckout, revert bool) *Names {
+func (o *Outcome) fate(class Class, sameCheckout bool, offer Offer) *Names {
 	switch {
-	case class == Tracked, class == Unversioned && revert:
+	case class == Tracked, class == Unversioned && offer.Revert, class != Data && sameCheckout && offer.Mirror:
 		return &o.Deleted
 	case class == Unversioned, class == Untracked && sameCheckout:
 		return &o.DeletedUnlessWritten
@@ -111,7 +113,7 @@ func (d Delivery) compare(offer Offer) (Inventory, Outcome) {
 		case offer.NoDelete:
 			files[name] = was
 		default:
-			list := outcome.fate(was.Class, offer.Checkout == "" || offer.Checkout == d.Checkout, offer.Revert)
+			list := outcome.fate(was.Class, offer.Checkout == "" || offer.Checkout == d.Checkout, offer)
 			*list = append(*list, name)
 		}
 	}

@@ -1,6 +1,8 @@
 # The keys that version 0.6 added.
 x-corpus:
   deployedBy: [0.6/admin, 0.6/edit, 0.7/admin, 0.7/edit]
+  restarts: {dump: /scratch is now a claim, web: it shares a volume with a service whose mounts have changed}
+  newClaims: [service dump at /scratch]
   cluster: {nodes: [{name: a, architecture: amd64}]}
 x-shoal: {cluster: production, refuse_older_commit: true}
 services:

@@ -4,6 +4,9 @@ x-corpus:
     nodes: [{name: a, architecture: amd64}, {name: b, architecture: amd64}]
     claims: [{metadata: {name: shared}, spec: {accessModes: [ReadWriteMany]}}, {metadata: {name: old}}]
     secrets: {given: [given]}
+  restarts: {web: its tmpfs is now new at each start, replicas: ./cache is now a claim}
+  newClaims: [path ./cache]
+  losses: [/cache]
   files: {html/index.html: page, cache/seed: "1", themes/a.css: css, site/a.html: page, app.conf: conf, settings.json: "{}", .env: KEY=1}
 x-shoal: {volumes: {class: local, size: 1Gi}}
 services:

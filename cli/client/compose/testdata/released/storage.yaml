@@ -3,6 +3,8 @@ name: shop
 x-corpus:
   deployedBy: [0.3/admin, 0.4/admin]
   cluster: {nodes: [{name: a, architecture: amd64}, {name: b, architecture: amd64}]}
+  newClaims: [path ./cache, path ./html, path ./settings.json]
+  losses: [/cache]
   files: {html/index.html: page, site/a.html: page, cache/seed: "1", app.conf: conf, settings.json: "{}"}
 services:
   seed: {image: app, volumes: ["rows:/rows"], x-shoal: {job: true}}
