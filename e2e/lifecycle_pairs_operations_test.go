@@ -132,7 +132,7 @@ func (p *pairs) migrate() {
 		p.succeeds("volume migrate %s %s --restart --yes --timeout 3m", strings.Join(claims, " "), destination)
 	}
 	migrate(movableVolumes, "--class local --node "+target.Name)
-	migrate(tiedVolumes, "--node "+target.Name)
+	migrate(slices.Concat(tiedVolumes, []string{"worker at /cache", "worker at /cache (replica 2)"}), "--node "+target.Name)
 	migrate(movableVolumes, "--class replicated --node "+target.Name)
 }
 

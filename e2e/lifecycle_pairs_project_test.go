@@ -72,7 +72,7 @@ var pairServices = func() []pairService {
 		{"queue", kindSingle, tied},
 		{"worker", kindReplicas, tied},
 		{"setup", kindOneShot, tied},
-		{"sweep", kindScheduled, tied},
+		{"sweep", kindScheduled, []pairMount{tied[0], {mountAnonymous, "swept"}, tied[2]}},
 		{"queue" + oneOffSuffix, kindOneOff, tied},
 
 		{"nas", kindSingle, []pairMount{{mountShared, "share"}}},
@@ -90,9 +90,9 @@ func (s pairService) replicas() int {
 	return 1
 }
 
-// isTemporary reports whether each pod gets a volume of its own for a mount.
+// isTemporary reports whether each pod has a volume of its own for a mount. TestMounts follows those of replicas from pod to pod.
 func (s pairService) isTemporary(m pairMount) bool {
-	return m.kind == mountAnonymous && s.kind != kindSingle
+	return m.kind == mountAnonymous && s.kind != kindSingle && s.kind != kindScheduled
 }
 
 // arguments are those of e2e/testdata/e2e.

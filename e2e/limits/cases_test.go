@@ -49,8 +49,10 @@ func parserCases(t *testing.T) []parserCase {
 	return []parserCase{
 		{
 			places: []string{"internal/rules/annotations key", "internal/rules/annotations AllPorts", "internal/rules/rollout OnFailure"},
-			keys:   []string{annotations.After, annotations.AllPorts, annotations.Names, annotations.Seed, annotations.User, rollout.OnFailure},
-			parse:  checkWorkloadAndService,
+			keys: []string{
+				annotations.After, annotations.AllPorts, annotations.Names, annotations.Seed, annotations.Tmpfs, annotations.User, rollout.OnFailure,
+			},
+			parse: checkWorkloadAndService,
 		},
 		{
 			places: []string{"internal/rules/annotations Sync", "internal/rules/annotations OnExit", "internal/rules/annotations ReadyPort"},
@@ -197,7 +199,7 @@ var exempt = map[string][]string{
 		"peer/admin/volumeadmin records.PeerAnnotation", "peer/admin/backupadmin records.PeerAnnotation",
 		"internal/rules/visitors WithdrawnAnnotation", "internal/rules/visitors PublicAnnotation",
 		"peer/apps/release records.GatewayPortsAnnotation", "peer/api preview.DomainAnnotation", "peer/apps/release preview.DomainAnnotation",
-		"peer/diagnose preview.ExpiresAnnotation", "peer/diagnose visitors.UnservedAnnotation", "peer/apps/release visitors.PublicAnnotation",
+		"peer/diagnose preview.ExpiresAnnotation", "peer/diagnose visitors.UnservedAnnotation", "peer/apps/release key",
 		"internal/rules/nodehealth Annotation", "placement/detour nodehealth.LinksAnnotation", "peer/state/records GatewayPortsAnnotation",
 		"peer/apps/release placement.HostPortsAnnotation", "internal/rules/nodehealth LinksAnnotation",
 		"peer/admin/adminserver records.ProblemsAnnotation",
@@ -212,7 +214,7 @@ var exempt = map[string][]string{
 		"peer/apps/release/composediff releaseapi.ClaimSourceAnnotation", "peer/diagnose releaseapi.ClaimSourceAnnotation",
 		"peer/volume/migrate volume.AnnSelectedNode", "peer/network/gateway/compile retryAnnotation",
 		"peer/volume/controller volume.AnnStorageProvisioner",
-		"peer/node records.ProblemsAnnotation",
+		"peer/node records.ProblemsAnnotation", "internal/rules/composepod ReplicaClaimAnnotation",
 	},
 	"only the command `peer migrate check` reads it, from another cluster": {
 		`peer/admin/migration "k3s.io/node-args"`, `peer/admin/migration "kubernetes.io/ingress.class"`,
@@ -262,7 +264,7 @@ func report(err error) {
 func checkWorkloadAndService(all map[string]string) {
 	for _, check := range []func(runtime.Object) error{
 		annotations.CheckAfter, annotations.CheckAllPorts, annotations.CheckNames, annotations.CheckSeed, annotations.CheckUser, rollout.Check,
-		annotations.CheckSync, annotations.CheckDockerBehavior,
+		annotations.CheckSync, annotations.CheckDockerBehavior, annotations.CheckTmpfs,
 	} {
 		report(check(deployment(all)))
 		report(check(service(all)))
