@@ -23,7 +23,7 @@ x-pg: &pg {image: "` + lab.PostgresImage + `", pull_policy: never, stop_grace_pe
 x-task: &task
   <<: *pg
   entrypoint: [sh, -c, 'psql -qc "insert into runs values (''$$0'')" && eval "$$1"']
-  environment: &client {PGHOST: db, PGUSER: postgres, PGPASSWORD: secret, PGCONNECT_TIMEOUT: 8}
+  environment: {PGHOST: db, PGUSER: postgres, PGPASSWORD: secret, PGCONNECT_TIMEOUT: 8}
   deploy: {update_config: {monitor: 1s}}
 services:
   db:
@@ -38,7 +38,7 @@ services:
     command: [seed, "psql -qc 'drop table if exists orders; create table orders (n int)' && echo seeded ${V:-1}"]
   pair: {<<: *task, scale: 2, command: [pair, "true"]}
   each: {<<: *task, command: [each, "true"], deploy: {mode: global, update_config: {monitor: 1s}}}
-  long: {<<: *task, restart: "no", command: [long, "trap 'exit 0' TERM; while :; do sleep 1 & wait; done"]}
+  long: {<<: *task, restart: "no", command: [long, "trap 'exit 0' TERM INT; while :; do sleep 1 & wait; done"]}
   late: {<<: *task, profiles: [late], restart: "no", command: [late, "while psql -c '' ; do sleep 1; done"]}
   bad: {<<: *task, profiles: [bad], restart: "no", command: [bad, "until psql -Atc 'table runs' | grep -c seed | grep -q 4; do sleep 1; done; false"],
     deploy: {update_config: {monitor: 2m}}}
@@ -188,7 +188,7 @@ func (l *exitsLab) drain(t *testing.T) {
 	l.await(t, "are tombstones", isBuried, "seed", "long")
 	l.wantNothingRepeated(t)
 	l.wantState(t, "long", "Exited (0), interrupted")
-	wants(t, l.peer(t, 1, "why -n orders deployment/long"), "was interrupted, and is not restarted")
+	wants(t, l.peer(t, 0, "why -n orders deployment/long"), "was interrupted, and is not restarted")
 }
 
 // The changed seed runs once. Neither the release nor its rollback repeats the old seed, or the interrupted service.
