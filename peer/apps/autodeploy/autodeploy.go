@@ -5,8 +5,8 @@
 //	charts/      NAME.tgz or a directory NAME with a chart, and NAME.yaml with its values; in a subdirectory NAMESPACE for another namespace
 //	images/      tarballs from docker save, or with an OCI layout
 //
-// Each peer applies its own directory and records an inventory in a Secret. So objects whose files are removed are pruned, and peers that define the
-// same object differently report a conflict instead of overwriting each other.
+// Each peer applies its own directory and records an inventory in a Secret. So objects whose files are removed are pruned, unless they hold data.
+// Peers that define the same object differently report a conflict instead of overwriting each other.
 package autodeploy
 
 import (

@@ -1,6 +1,7 @@
 package autodeploy
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -149,7 +150,10 @@ func (c *cluster) applyOnce(ctx context.Context, m manifest) error {
 	return nil
 }
 
-// remove deletes an object unless it has keepAnnotation.
+// errKept reports an object that stays although its file is gone.
+var errKept = errors.New("the object is kept")
+
+// remove deletes an object, or returns errKept.
 func (c *cluster) remove(ctx context.Context, entry Entry) error {
 	resource, err := c.resource(entry)
 	if errors.Is(err, errNoKind) {
@@ -166,7 +170,10 @@ func (c *cluster) remove(ctx context.Context, entry Entry) error {
 		return err
 	}
 	if object.GetAnnotations()[keepAnnotation] == "keep" {
-		return nil
+		return errKept
+	}
+	if stays, err := Spare(ctx, c.client, object); err != nil || stays {
+		return cmp.Or(err, errKept)
 	}
 	background, uid := metav1.DeletePropagationBackground, object.GetUID()
 	err = resource.Delete(ctx, entry.Name, metav1.DeleteOptions{PropagationPolicy: &background, Preconditions: &metav1.Preconditions{UID: &uid}})

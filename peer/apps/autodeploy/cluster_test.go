@@ -160,19 +160,55 @@ spec:
 		is("good", "there")
 	})
 	t.Run("an object goes with the last file", func(t *testing.T) {
-		for _, file := range []string{"good.yaml", "theirs.yaml", "kept.yaml", "namespace.yaml"} {
+		for _, file := range []string{"good.yaml", "theirs.yaml", "kept.yaml"} {
 			one.remove(file)
 		}
 		one.applies()
-		if namespace, err := client.CoreV1().Namespaces().Get(t.Context(), "bare", metav1.GetOptions{}); err == nil && namespace.DeletionTimestamp == nil {
-			t.Error("the namespace is not deleted")
-		}
 		is("good", "there")
 		is("theirs", "ours")
 		is("kept", "here")
 		two.remove("other.yaml")
 		two.applies()
 		is("good", "")
+	})
+	t.Run("what holds data outlives its file", func(t *testing.T) {
+		one.write("claim.yaml", `apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: rows}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}`)
+		one.write("set.yaml", `apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec: {selector: {matchLabels: {app: db}}, persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete},
+  template: {metadata: {labels: {app: db}}, spec: {containers: [{name: db, image: db}]}}}`)
+		one.applies()
+		set := apitest.Must(client.AppsV1().StatefulSets("default").Get(t.Context(), "db", metav1.GetOptions{}))(t)
+		owned := apitest.Must(client.CoreV1().PersistentVolumeClaims("default").Get(t.Context(), "rows", metav1.GetOptions{}))(t)
+		owned.ObjectMeta = metav1.ObjectMeta{
+			Name: "data-db-0", OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "StatefulSet", Name: "db", UID: set.UID}},
+		}
+		apitest.Must(client.CoreV1().PersistentVolumeClaims("default").Create(t.Context(), owned, metav1.CreateOptions{}))(t)
+		for _, file := range []string{"claim.yaml", "set.yaml", "namespace.yaml", "z-definition.yaml"} {
+			one.remove(file)
+		}
+		one.applies()
+		if _, err := client.AppsV1().StatefulSets("default").Get(t.Context(), "db", metav1.GetOptions{}); !apierrors.IsNotFound(err) {
+			t.Errorf("the StatefulSet is not deleted: %v", err)
+		}
+		events := client.CoreV1().Events("default")
+		for _, at := range []string{
+			"/api/v1/namespaces/bare", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/widgets.example.com",
+			"/api/v1/namespaces/default/persistentvolumeclaims/rows", "/api/v1/namespaces/default/persistentvolumeclaims/data-db-0",
+		} {
+			object, err := client.CoreV1().RESTClient().Get().AbsPath(at).DoRaw(t.Context())
+			if text := string(object); err != nil || strings.Contains(text, `"deletionTimestamp"`) || strings.Contains(text, string(set.UID)) {
+				t.Errorf("%s is deleted, or will be: %v\n%s", at, err, text)
+			}
+			about := metav1.ListOptions{FieldSelector: "reason=" + ReasonNotPruned + ",involvedObject.name=" + filepath.Base(at)}
+			if found := apitest.Must(events.List(t.Context(), about))(t).Items; len(found) != 1 {
+				t.Errorf("%s has the events %v", at, found)
+			}
+		}
 	})
 	t.Run("a host that starts afresh removes nothing", func(t *testing.T) {
 		one.write("data.yaml", says("data", "precious"))

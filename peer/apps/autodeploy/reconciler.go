@@ -18,7 +18,7 @@ type content interface {
 	exists(ctx context.Context, c *cluster, entry Entry) (bool, error)
 	// apply creates or updates the entry in the cluster. It may record its result in *entry.
 	apply(ctx context.Context, c *cluster, entry *Entry) error
-	// remove deletes the entry from the cluster. A missing entry is not an error.
+	// remove deletes the entry from the cluster. A missing entry is not an error. It returns errKept for one that stays.
 	remove(ctx context.Context, c *cluster, entry Entry) error
 	// defersTo reports whether this peer defers to the peer of node, while that peer is up, for an entry that both define.
 	defersTo(node string) bool
@@ -149,11 +149,15 @@ func (r *reconciler) execute(ctx context.Context, c *cluster, before Inventory, 
 		gone[entry.Key] = true
 	}
 	for _, entry := range p.remove {
-		if err := r.content.remove(ctx, c, entry); err != nil {
+		switch err := r.content.remove(ctx, c, entry); {
+		case errors.Is(err, errKept):
+			r.Log.Info("kept without its file", "file", entry.File, "object", entry.Key)
+		case err != nil:
 			fail(entry, " is no longer there and could not be removed from the cluster: %s", apiMessage(err))
 			continue
+		default:
+			r.Log.Info("removed with its file", "file", entry.File, "object", entry.Key)
 		}
-		r.Log.Info("removed with its file", "file", entry.File, "object", entry.Key)
 		gone[entry.Key] = true
 	}
 	return slices.DeleteFunc(after, func(e Entry) bool { return gone[e.Key] }), problems

@@ -48,6 +48,11 @@ func Run(ctx context.Context, kubeconfig string, job autodeploy.ChartJob) (revis
 		return 0, err
 	}
 	config.Releases.MaxHistory = history // also limits failed installs
+	api, err := config.KubernetesClientSet()
+	if err != nil {
+		return 0, err
+	}
+	config.KubeClient = sparing{Client: config.KubeClient.(*kube.Client), ctx: ctx, api: api}
 	if job.Remove {
 		remove := action.NewUninstall(config)
 		remove.IgnoreNotFound = true

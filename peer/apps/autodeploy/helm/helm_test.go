@@ -102,6 +102,37 @@ func TestReleases(t *testing.T) {
 	step("it is removed", "", 0, "", "")
 	step("and once more", "", 0, "", "")
 
+	t.Run("claims stay", func(t *testing.T) { claimsOutliveTheirChart(t, kubeconfig, client) })
 	t.Run("HelmChart manifests", func(t *testing.T) { helmChartsInstall(t, cluster, kubeconfig, client) })
 	t.Run("Gateway API CRDs", func(t *testing.T) { usersGatewayCRDsStay(t, cluster, kubeconfig) })
+}
+
+func claimsOutliveTheirChart(t *testing.T, kubeconfig string, client kubernetes.Interface) {
+	dir := t.TempDir()
+	write(t, dir, "Chart.yaml", "apiVersion: v2\nname: db\nversion: 1.0.0\n")
+	write(t, dir, "templates/claims.yaml", `{{ range .Values.claims }}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: {{ . }}}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+{{ end }}`)
+	for _, job := range []autodeploy.ChartJob{
+		{Values: "claims: [rows, wal]"}, {Values: "claims: [rows]"}, {Remove: true}, {Values: "claims: [rows, wal]"},
+	} {
+		job.Release, job.Namespace, job.Chart = "db", "data", dir
+		if _, err := Run(t.Context(), kubeconfig, job); err != nil {
+			t.Fatalf("%+v: %v", job, err)
+		}
+		for _, name := range []string{"rows", "wal"} {
+			claim, err := client.CoreV1().PersistentVolumeClaims("data").Get(t.Context(), name, metav1.GetOptions{})
+			if err != nil || claim.DeletionTimestamp != nil {
+				t.Fatalf("after %+v, claim %s is deleted: %v", job, name, err)
+			}
+		}
+	}
+	events, err := client.CoreV1().Events("data").List(t.Context(), metav1.ListOptions{FieldSelector: "reason=" + autodeploy.ReasonNotPruned})
+	if err != nil || len(events.Items) != 2 {
+		t.Errorf("the events about the kept claims: %v, %v", events, err)
+	}
 }
