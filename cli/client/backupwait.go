@@ -124,7 +124,7 @@ func printRetention(out io.Writer, before, after *adminapi.BackupStatus, running
 	if i := slices.IndexFunc(after.Files, func(file backupplan.File) bool { return file.Name == running }); err == nil && i >= 0 {
 		files := slices.Clone(after.Files)
 		files[i].State = backupplan.Complete
-		kept := keep.Kept(files)
+		kept := keep.Kept(files, files[i].Time)
 		expired := slices.DeleteFunc(files, func(file backupplan.File) bool { return slices.Contains(kept, file) })
 		list("removes these backups once the new one is complete", expired)
 	}

@@ -40,14 +40,14 @@ func (b *backups) tick() {
 	b.taken++
 	// This is the work of package runner, which needs a whole cluster. Package sim/backups tests it.
 	place := must(b.scheduler.Open(b.t.Context(), b.settings.To))
-	retention := catalog.Retention{Cluster: b.scheduler.Cluster, Keep: must(backupplan.ParseKeep(backupplan.DefaultKeep))}
+	retention := catalog.Retention{Cluster: b.scheduler.Cluster, Now: time.Now(), Keep: must(backupplan.ParseKeep(backupplan.DefaultKeep))}
 	for _, name := range must(catalog.List(b.t.Context(), place)).Garbage(retention) {
 		if err := place.Remove(b.t.Context(), name); err != nil {
 			b.t.Fatal(err)
 		}
 	}
 	kept := must(b.scheduler.List(b.t.Context(), b.settings.To))
-	// The default is last=3,daily=7,weekly=4.
+	// The default is within=48h,last=3,daily=7,weekly=4.
 	if oldest := time.Since(kept[0].Time); b.taken > 30 && (len(kept) < 7 || len(kept) > 11 || oldest < 14*day || oldest > 28*day) {
 		b.t.Fatalf("after %d backups %d are kept, and the oldest is %s old", b.taken, len(kept), oldest)
 	}

@@ -19,6 +19,7 @@ import (
 	"shoal/peer/state/backupfile"
 	"shoal/peer/state/records"
 	"shoal/peer/wire/adminapi"
+	"shoal/peer/wire/backupplan"
 )
 
 // NewScheduler returns this peer's scheduler, which creates scheduled backups while the peer leads the meta shard, and others on request.
@@ -90,6 +91,9 @@ func (b Service) List(ctx context.Context) (*adminapi.BackupStatus, error) {
 	if status.Files, err = serving.Scheduler.List(ctx, status.To); err == nil && !target.IsBucket(status.To) {
 		pvs, _ := b.Records.PersistentVolumes(ctx) // an unreadable meta shard is a problem of its own
 		status.Warning = b.sameDisk(pvs, status.To)
+	}
+	if keep, invalid := backupplan.ParseKeep(status.Keep); invalid == nil { // the retention of a newer version removes nothing here
+		status.Displaced = keep.Displaced(status.Files, b.Now())
 	}
 	return status, err
 }

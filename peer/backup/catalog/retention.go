@@ -15,6 +15,7 @@ import (
 type Retention struct {
 	Cluster string
 	Keep    backupplan.Keep
+	Now     time.Time
 	// InUse are the cluster backups that are being completed, and the files that the next backups continue.
 	InUse map[string]bool
 	// Uploading is the time from which files of local volumes may belong to an upload in progress. It is zero if there is none.
@@ -81,7 +82,7 @@ func (c *Catalog) kept(r Retention) []*Backup {
 	}
 	stays := map[string]bool{}
 	for _, files := range [][]backupplan.File{listed, verified} { // a damaged backup keeps its place, but displaces no intact one
-		for _, file := range r.Keep.Kept(files) {
+		for _, file := range r.Keep.Kept(files, r.Now) {
 			stays[file.Name] = true
 		}
 	}

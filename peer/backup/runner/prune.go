@@ -55,7 +55,7 @@ func (r *Runner) pruneListed(ctx context.Context, l location, settings backuppla
 
 // retention collects what the cluster's records still need.
 func (r *Runner) retention(ctx context.Context, settings backupplan.Settings) (catalog.Retention, error) {
-	retention := catalog.Retention{Cluster: r.Cluster, InUse: map[string]bool{}}
+	retention := catalog.Retention{Cluster: r.Cluster, Now: r.Now(), InUse: map[string]bool{}}
 	if !r.Replicated.Known() { // every volume would seem deleted
 		return retention, errors.New("the records of replicated volumes are not known yet")
 	}

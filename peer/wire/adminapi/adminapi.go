@@ -77,6 +77,8 @@ type BackupStatus struct {
 	State backupplan.State  `json:"state"`
 	Next  time.Time         `json:"next"`            // the next attempt
 	Files []backupplan.File `json:"files,omitempty"` // the retained backups, the oldest first; only in a listing
+	// Displaced are those of Files that the retention may remove if a backup is taken now.
+	Displaced []backupplan.File `json:"displaced,omitempty"`
 	// Runs accounts for the volumes and images.
 	Runs *backupplan.Runs `json:"runs,omitempty"`
 	// Waiting are the bound claims that Runs does not list yet.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/robfig/cron/v3"
 
+	"shoal/internal/moment"
 	"shoal/peer/health/problems"
 )
 
@@ -35,7 +36,7 @@ type Settings struct {
 // The defaults of Schedule and Keep.
 const (
 	DefaultSchedule = "0 3 * * *"
-	DefaultKeep     = "last=3,daily=7,weekly=4"
+	DefaultKeep     = "within=48h,last=3,daily=7,weekly=4"
 )
 
 // The bounds of a pause. A pod that is frozen for more than 6 s is reported as not ready.
@@ -211,9 +212,11 @@ func Problems(s Settings, state State, now time.Time) []problems.Line {
 type Keep struct {
 	All                 bool
 	Last, Daily, Weekly int // Daily and Weekly keep the newest backup of that many days and weeks with backups
+	// Within keeps every backup up to this age, so that the backups between attempts at a repair do not displace the one from before the damage.
+	Within time.Duration
 }
 
-// ParseKeep parses `all`, a number, or a comma-separated list of last=N, daily=N and weekly=N.
+// ParseKeep parses `all`, a number, or a comma-separated list of within=DURATION, last=N, daily=N and weekly=N.
 func ParseKeep(text string) (Keep, error) {
 	if text == "all" {
 		return Keep{All: true}, nil
@@ -224,6 +227,10 @@ func ParseKeep(text string) (Keep, error) {
 	var keep Keep
 	for part := range strings.SplitSeq(text, ",") {
 		name, number, _ := strings.Cut(strings.TrimSpace(part), "=")
+		if age, err := moment.Duration(number); name == "within" && err == nil && age > 0 {
+			keep.Within = age
+			continue
+		}
 		n, err := strconv.Atoi(number)
 		into := map[string]*int{"last": &keep.Last, "daily": &keep.Daily, "weekly": &keep.Weekly}[name]
 		if err != nil || n < 1 || into == nil {
@@ -235,11 +242,18 @@ func ParseKeep(text string) (Keep, error) {
 }
 
 // Superseded returns the indices of the backups that the policy does not keep. made holds the backups' times in ascending order.
-func (k Keep) Superseded(made []time.Time) []int {
-	if k.All {
+func (k Keep) Superseded(made []time.Time, now time.Time) []int {
+	if k.All || len(made) == 0 {
 		return nil
 	}
 	retained := make([]bool, len(made))
+	// Ages count from the newest backup, so that they stand still while backups fail. A backup from a wrong clock's future ages no other.
+	if newest := made[len(made)-1]; newest.Before(now) {
+		now = newest
+	}
+	for i, t := range made {
+		retained[i] = k.Within > 0 && now.Sub(t) <= k.Within
+	}
 	// choose keeps the newest backup of each of the last n periods that have a backup.
 	choose := func(n int, span func(time.Time) string) {
 		last := ""
@@ -267,7 +281,7 @@ func (k Keep) Superseded(made []time.Time) []int {
 
 // Kept returns the backups that the policy keeps. files must be sorted oldest first. A backup without a manifest never displaces
 // one that has a manifest. The newest complete backup is kept, however many incomplete ones follow.
-func (k Keep) Kept(files []File) []File {
+func (k Keep) Kept(files []File, now time.Time) []File {
 	retained := map[File]bool{}
 	described := slices.DeleteFunc(slices.Clone(files), func(file File) bool { return file.State == "" })
 	for _, counted := range [][]File{files, described} {
@@ -275,7 +289,7 @@ func (k Keep) Kept(files []File) []File {
 		for i, file := range counted {
 			times[i] = file.Time
 		}
-		superseded := k.Superseded(times)
+		superseded := k.Superseded(times, now)
 		for i, file := range counted {
 			_, gone := slices.BinarySearch(superseded, i)
 			retained[file] = retained[file] || !gone
@@ -288,6 +302,14 @@ func (k Keep) Kept(files []File) []File {
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(files), func(file File) bool { return !retained[file] })
+}
+
+// Displaced returns the backups that the policy no longer keeps once another one, which begins now, is complete.
+func (k Keep) Displaced(files []File, now time.Time) []File {
+	all := append(slices.Clone(files), File{Time: now, State: Complete})
+	slices.SortStableFunc(all, func(a, b File) int { return a.Time.Compare(b.Time) })
+	kept := k.Kept(all, now)
+	return slices.DeleteFunc(slices.Clone(files), func(file File) bool { return slices.Contains(kept, file) })
 }
 
 // Stamp formats the time of a backup or of its data so that --at selects it. Backups can be less than a second apart.

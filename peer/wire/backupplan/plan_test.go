@@ -91,13 +91,16 @@ func TestWhatStays(t *testing.T) {
 		"3":                        "31 15, 31 03, 30 15",
 		"daily=3":                  "31 15, 30 15, 29 15",
 		"last=2,daily=3, weekly=3": "31 15, 31 03, 30 15, 29 15, 22 15",
+		"within=1d":                "31 15, 31 03, 30 15",
+		"last=3,daily=7,weekly=4":  "31 15, 31 03, 30 15, 29 15, 28 15, 27 15, 26 15, 25 15, 22 15, 15 15",
+		DefaultKeep:                "31 15, 31 03, 30 15, 30 03, 29 15, 28 15, 27 15, 26 15, 25 15, 22 15, 15 15",
 		"weekly=100":               "31 15, 29 15, 22 15, 15 15, 08 15, 01 15",
 	} {
 		keep, err := ParseKeep(text)
 		if err != nil {
 			t.Fatal(err)
 		}
-		gone := keep.Superseded(made)
+		gone := keep.Superseded(made, made[len(made)-1])
 		var stay []string
 		for i, m := range slices.Backward(made) {
 			if !slices.Contains(gone, i) {
@@ -108,10 +111,10 @@ func TestWhatStays(t *testing.T) {
 			t.Errorf("%s keeps %s, want %s", text, got, want)
 		}
 	}
-	if keep, err := ParseKeep("all"); err != nil || keep.Superseded(made) != nil {
+	if keep, err := ParseKeep("all"); err != nil || keep.Superseded(made, made[len(made)-1]) != nil {
 		t.Errorf("all: %v", err)
 	}
-	for _, bad := range []string{"", "0", "-1", "none", "daily", "daily=0", "yearly=3", "last=1,,"} {
+	for _, bad := range []string{"", "0", "-1", "none", "daily", "daily=0", "yearly=3", "last=1,,", "within=0", "within=48", "within=-1h"} {
 		if keep, err := ParseKeep(bad); err == nil {
 			t.Errorf("%q is %+v", bad, keep)
 		}
@@ -133,8 +136,39 @@ func TestTheNewestStays(t *testing.T) {
 		for i, hour := range hours {
 			made[i] = at("2026-01-01 00:00").Add(time.Duration(hour) * time.Hour)
 		}
-		if gone := keep.Superseded(made); slices.Contains(gone, len(made)-1) || len(made)-len(gone) > max(keep.Last, 1)+keep.Daily+keep.Weekly {
+		if gone := keep.Superseded(made, made[len(made)-1]); slices.Contains(gone, len(made)-1) || len(made)-len(gone) > max(keep.Last, 1)+keep.Daily+keep.Weekly {
 			t.Errorf("of %d go %v", len(made), gone)
 		}
 	})
+}
+
+func TestBackupsAfterAnAccidentDisplaceNoGoodOne(t *testing.T) {
+	byDefault, err := ParseKeep(Settings{}.WithDefaults().Keep)
+	if err != nil {
+		t.Fatal(err)
+	}
+	stored, err := ParseKeep(Settings{Keep: "last=3,daily=7,weekly=4"}.WithDefaults().Keep)
+	if err != nil {
+		t.Fatal(err)
+	}
+	good := File{Name: "good", Time: at("2026-03-02 09:00"), State: Complete}
+	files := []File{good}
+	for hour := 1; hour <= 49; hour++ {
+		now := good.Time.Add(time.Duration(hour) * time.Hour)
+		if got := slices.Contains(byDefault.Displaced(files, now), good); got != (hour > 48) {
+			t.Errorf("by default, the backup after %d hours displaces the good one: %t", hour, got)
+		}
+		if got := slices.Contains(stored.Displaced(files, now), good); got != (hour >= 3) {
+			t.Errorf("with the stored value, the backup after %d hours displaces the good one: %t", hour, got)
+		}
+		files = append(files, File{Time: now, State: Complete})
+	}
+	files = files[:10]
+	if kept := byDefault.Kept(files, good.Time.AddDate(1, 0, 0)); len(kept) != len(files) {
+		t.Errorf("a year without a backup leaves %v", kept)
+	}
+	future := File{Time: good.Time.AddDate(1, 0, 0), State: Complete}
+	if gone := byDefault.Displaced(append(files, future), good.Time.Add(10*time.Hour)); len(gone) > 0 {
+		t.Errorf("a backup from the future displaces %v", gone)
+	}
 }

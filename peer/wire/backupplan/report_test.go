@@ -19,7 +19,7 @@ func TestRetentionKeepsTheNewestCompleteBackup(t *testing.T) {
 			if state == Complete {
 				complete = file
 			}
-			kept = keep.Kept(kept)
+			kept = keep.Kept(kept, time.Time{})
 			if complete.State != "" && !slices.Contains(kept, complete) || !slices.Contains(kept, file) || len(kept) > 2*(keep.Last+keep.Daily)+1 {
 				t.Fatalf("%+v keeps %v", keep, kept)
 			}
@@ -32,7 +32,7 @@ func TestBackupsWithoutAManifestDisplaceNone(t *testing.T) {
 	for i := range files {
 		files[i].Time = time.Unix(int64(i), 0)
 	}
-	if kept := (Keep{Last: 2}).Kept(files); !slices.Equal(kept, files[1:]) {
+	if kept := (Keep{Last: 2}).Kept(files, time.Time{}); !slices.Equal(kept, files[1:]) {
 		t.Errorf("it keeps %v", kept)
 	}
 }
