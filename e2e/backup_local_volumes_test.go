@@ -36,6 +36,7 @@ func TestLocalVolumeBackups(t *testing.T) {
 	b.guest = b.joinGuest(t, "shop", must1(b.Token(t.Context(), true))(t))
 	b.invite(t, filesNamespace)
 	b.says(t, "set", "backup-max-pause", "1m") // the machine may be loaded
+	b.says(t, "set", "keep-deleted", "off")    // only the backups have the data of a deleted claim
 	b.takeSteps(t, []step{
 		{"every claim is accounted for", b.accounting},
 		{"files come back as they were", b.fidelity},

@@ -247,6 +247,7 @@ func (b *branchLab) upgrade(t *testing.T) {
 
 // leave also joins again, as a host does that is sent to another site.
 func (b *branchLab) leave(t *testing.T) {
+	b.says(t, "set", "keep-deleted", "off")
 	b.kubectl(t, "-n", invited, "delete", "pod/shop", "pvc/shop")
 	polling.Until(t, often, soon, "the guest deletes its released volume", func(context.Context) error {
 		if left, _ := filepath.Glob(filepath.Join(b.guest.Dir, "volumes", "pvc-*")); len(left) > 0 {

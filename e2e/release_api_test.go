@@ -200,8 +200,8 @@ func releasedVolumeIsBoundAgain(t *testing.T, c *cluster) {
 	}
 }
 
+// deletedNamespaceReturns begins with the default of keep-deleted.
 func deletedNamespaceReturns(t *testing.T, c *cluster) {
-	c.says(t, "set", "keep-deleted", "1h")
 	ns := c.namespace(t, "undeleted")
 	secret := "{apiVersion: v1, kind: Secret, metadata: {name: env}, stringData: {password: hunter2}}"
 	must(t, sendRelease(t, c.releasesOf(t, 0, ns, ""), releaseapi.Good, web("web", 1, "one"), keeper("db", 1), secret))

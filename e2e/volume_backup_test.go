@@ -32,6 +32,7 @@ type volumeBackups struct {
 func TestVolumeBackups(t *testing.T) {
 	t.Parallel()
 	b := enableBackups(t, openCluster(t, 2))
+	b.says(t, "set", "keep-deleted", "off") // only the backups have the data of a deleted claim
 	b.takeSteps(t, []step{
 		{"a pod's claims are saved at one instant, and restored after their deletion", b.group},
 		{"a restore refuses a target that does not fit", b.badTargets},

@@ -275,6 +275,7 @@ func (m *moving) end(t *testing.T) {
 	if err := faults.CheckExt4(m.Lab, image); err != nil {
 		t.Error(err)
 	}
+	m.says(t, "set", "keep-deleted", "off")
 	m.kubectl(t, "delete", "pvc", lab.DatabaseClaim)
 	m.nothingIsLeft(t)
 }

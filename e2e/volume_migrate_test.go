@@ -33,6 +33,7 @@ const movedNamespace, movedClaim = "moved", "moved/data"
 func TestVolumeMigration(t *testing.T) {
 	t.Parallel()
 	m := migrating{openCluster(t, 2)}
+	m.says(t, "set", "keep-deleted", "off") // the steps check that a migration leaves nothing behind
 	m.takeSteps(t, []step{
 		{"bad requests are refused", m.refusals},
 		{"a local claim moves to another node", m.toNode},

@@ -18,6 +18,7 @@ import (
 func TestReplicatedVolumes(t *testing.T) {
 	t.Parallel()
 	r := replicating{openCluster(t, 1)}
+	r.says(t, "set", "keep-deleted", "off") // the steps check that deleted volumes leave nothing behind
 	r.takeSteps(t, []step{
 		{"one host has one copy, and a second gets the other", r.oneHost},
 		{"what cannot be is said", r.refusals},

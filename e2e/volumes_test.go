@@ -13,11 +13,12 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/rules/reclaim"
 	"shoal/internal/testkit/polling"
 )
 
-// volumesWithoutSetup: a StatefulSet with volume claims works on a fresh cluster, keeps its data over its pods' deaths, and its volumes go
-// with their claims.
+// volumesWithoutSetup: a StatefulSet with volume claims works on a fresh cluster, keeps its data over its pods' deaths, and its volumes outlive
+// their claims until somebody deletes them.
 func volumesWithoutSetup(t *testing.T, c *cluster) {
 	ns := c.namespace(t, "volumes")
 	c.apply(t, ns, keeper("db", 2))
@@ -42,7 +43,17 @@ func volumesWithoutSetup(t *testing.T, c *cluster) {
 	}
 	c.kubectl(t, "-n", ns, "delete", "statefulset", "db")
 	c.kubectl(t, "-n", ns, "delete", "pvc", "--all")
-	polling.Until(t, often, soon, "the volume goes with its claim", func(ctx context.Context) error {
+	polling.Until(t, often, soon, "the node keeps the volume", func(ctx context.Context) error {
+		if pv, err := c.client.CoreV1().PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{}); err != nil || !reclaim.Held(pv) {
+			return errors.Join(err, errNotYet)
+		}
+		return nil
+	})
+	if _, err := os.Stat(folder); err != nil {
+		t.Errorf("the directory of a kept volume: %v", err)
+	}
+	c.kubectl(t, "delete", "pv", claim.Spec.VolumeName)
+	polling.Until(t, often, soon, "the directory goes with the volume", func(ctx context.Context) error {
 		if _, err := c.client.CoreV1().PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{}); !apierrors.IsNotFound(err) {
 			return fmt.Errorf("the volume is still there: %w", err)
 		}

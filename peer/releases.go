@@ -7,6 +7,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/peer/apps/release"
+	"shoal/peer/wire/setting"
 )
 
 // serveReleases adds the release API to this peer's API.
@@ -34,9 +35,10 @@ func (s *server) releaseSettings(ctx context.Context) (release.Settings, error) 
 }
 
 // keepDeleted returns a reader of the setting keep-deleted, for writes of Secrets. Those writes must not fail when the meta shard is
-// unavailable, so the reader falls back to the last known value.
+// unavailable, so the reader falls back to the last known value, or to the default.
 func (s *server) keepDeleted() func(context.Context) time.Duration {
 	var last atomic.Int64
+	last.Store(int64(setting.DefaultKeepDeleted))
 	return func(ctx context.Context) time.Duration {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()

@@ -42,6 +42,12 @@ func run(ctx context.Context, o *options, out io.Writer) (err error) {
 	if text, err := l.Peers[0].Command(ctx, "set", "address-pool", addressPool); err != nil {
 		return fmt.Errorf("%w: %s", err, text)
 	}
+	// The conformance specs run with the default. Other specs wait until the PersistentVolume of a deleted claim is gone, and a kept one stays.
+	if o.labelFilter() != "Conformance" {
+		if text, err := l.Peers[0].Command(ctx, "set", "keep-deleted", "off"); err != nil {
+			return fmt.Errorf("%w: %s", err, text)
+		}
+	}
 	if err := useGuests(ctx, l); err != nil {
 		return err
 	}
@@ -165,12 +171,8 @@ func (o *options) ginkgo(ctx context.Context, l *lab.Lab, door *door) error {
 		return err
 	}
 	defer log.Close()
-	label := o.Label
-	if label == "Conformance" && slices.ContainsFunc(o.Focus, func(f string) bool { return strings.HasPrefix(f, "External") }) {
-		label = "!Disruptive" // none of these counts for conformance, and those that stop a kubelet do it by SSH
-	}
 	args := []string{
-		"--procs", strconv.Itoa(o.Processes), "--label-filter", label, "--timeout", o.For.String(), "--no-color",
+		"--procs", strconv.Itoa(o.Processes), "--label-filter", o.labelFilter(), "--timeout", o.For.String(), "--no-color",
 		"--output-dir", o.Out, "--json-report", "report.json",
 	}
 	for _, focus := range o.Focus {
@@ -261,4 +263,11 @@ func (d *door) killInTurn(ctx context.Context, every time.Duration, out io.Write
 		<-d.to
 		d.to <- victim
 	}
+}
+
+func (o *options) labelFilter() string {
+	if o.Label == "Conformance" && slices.ContainsFunc(o.Focus, func(f string) bool { return strings.HasPrefix(f, "External") }) {
+		return "!Disruptive" // none of these counts for conformance, and those that stop a kubelet do it by SSH
+	}
+	return o.Label
 }

@@ -218,6 +218,9 @@ func (m *machines) sound(ctx context.Context, client kubernetes.Interface) error
 	if _, err := m.kubectl(ctx, "", "delete", "pvc", scribeClaim); err != nil {
 		return err
 	}
+	if _, err := m.kubectl(ctx, "", "delete", "pv", "--all", "--wait=false"); err != nil { // the cluster keeps it for a day
+		return err
+	}
 	_, err = m.await(ctx, time.Minute, "nothing is left of the volume", func(ctx context.Context) error {
 		return m.each(func(h *host) error {
 			_, err := h.run(ctx, "! ls -d /var/lib/shoal/copies/* 2>/dev/null && ! pgrep -a peer-volumes")

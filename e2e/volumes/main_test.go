@@ -94,6 +94,9 @@ func run(m *testing.M) (code int, err error) {
 	if err := setting.ReplaceAfter.Set(ctx, book, replaceAfter); err != nil {
 		return 0, err
 	}
+	if err := setting.KeepDeleted.Set(ctx, book, 0); err != nil { // most tests follow a deletion to its end
+		return 0, err
+	}
 	failed := make(chan error, 2)
 	running.Go(func() { failed <- volumes.Run(ctx, quiet) })
 	running.Go(func() { failed <- runControllers(ctx) })

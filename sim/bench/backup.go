@@ -282,7 +282,7 @@ func (r *backupRig) measureStalls(ctx context.Context, s *session) (rows []Row, 
 	scale := s.times(140, 16) // 15 MiB each
 	var db *lab.Database
 	err = s.step(fmt.Sprintf("PostgreSQL with %d MiB on a local volume", 15*scale), func() error {
-		if _, err := r.run(ctx, "delete pvc files"); err != nil {
+		if _, err := r.run(ctx, "set keep-deleted off", "delete pvc files"); err != nil {
 			return err
 		}
 		if _, err := r.lab.LoadPostgres(ctx); err != nil {

@@ -19,9 +19,9 @@ const temporary = "# until peer setup has finished"
 
 // config is a host's /etc/shoal/peer.yaml. The user's text is kept as it is.
 type config struct {
-	// text is without the temporary lines. unfinished says that there were some, and founding that they created the cluster.
-	text                         string
-	exists, unfinished, founding bool
+	// text is without the temporary lines. unfinished says that there were some.
+	text               string
+	exists, unfinished bool
 
 	name, advertise, dataDir string
 	// joins says that the user has configured a cluster to join.
@@ -53,7 +53,7 @@ func parseConfig(content []byte) (config, error) {
 	c := config{dataDir: "/var/lib/shoal"}
 	for line := range strings.Lines(text) {
 		if strings.HasSuffix(strings.TrimSpace(line), temporary) {
-			c.unfinished, c.founding = true, strings.TrimSpace(line) == temporary
+			c.unfinished = true
 		} else {
 			c.text += strings.TrimSuffix(line, "\n") + "\n"
 		}

@@ -23,9 +23,6 @@ const (
 	settleTimeout = time.Minute
 )
 
-// keepDeleted lets `peer undo` bring back a namespace with its data, in clusters that this command creates.
-const keepDeleted = "24h"
-
 // install installs, starts and joins what is missing.
 func (r *run) install(ctx context.Context) error {
 	first, joining := r.hosts[0], newHosts(r.hosts[1:])
@@ -187,17 +184,13 @@ func (h *host) notReady(ctx context.Context) (string, error) {
 	return "", err
 }
 
-// finish applies the settings of a new cluster, and removes the token and the temporary lines of the configuration.
+// finish removes the token and the temporary lines of the configuration.
 func (h *host) finish(ctx context.Context) error {
 	config, err := readConfig(ctx, h.shell)
 	if err != nil || !config.unfinished {
 		return err
 	}
-	script := "rm -f " + tokenPath
-	if config.founding {
-		script = h.peer("set", "keep-deleted", keepDeleted)
-	}
-	if _, err := h.shell.Run(ctx, script); err != nil {
+	if _, err := h.shell.Run(ctx, "rm -f "+tokenPath); err != nil {
 		return err
 	}
 	return h.write(ctx, configPath, config.text)

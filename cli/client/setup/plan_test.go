@@ -81,7 +81,7 @@ func FuzzConfig(f *testing.F) {
 		if err := yaml.Unmarshal([]byte(text), &keys); err != nil || !slices.Equal(keys.Peer, []string{"[2001:db8::1]:7443"}) {
 			t.Fatalf("%v, %q from:\n%s", err, keys.Peer, text)
 		}
-		if again, err := parseConfig([]byte(text)); err != nil || again.text != c.text || !again.unfinished || again.founding || again.joins {
+		if again, err := parseConfig([]byte(text)); err != nil || again.text != c.text || !again.unfinished || again.joins {
 			t.Fatalf("%v, %+v from:\n%s", err, again, text)
 		}
 	})

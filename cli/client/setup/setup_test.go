@@ -40,7 +40,7 @@ func TestSetupCreatesAndGrowsACluster(t *testing.T) {
 	s.pack("arm64")
 	s.wants(s.setup("b d"), "b: starting the stopped peer", "linux-arm64.tar.gz", "Nodes: 4")
 	s.formed("a", "b", "c", "d")
-	if all := s.read("a/settings") + s.read("b/settings") + s.read("d/settings"); all != "keep-deleted=24h" {
+	if all := s.read("a/settings") + s.read("b/settings") + s.read("d/settings"); all != "" {
 		t.Errorf("the settings that were made: %q", all)
 	}
 	config := s.config()
@@ -122,7 +122,6 @@ func TestSetupContinuesAfterAFailure(t *testing.T) {
 			s.must(os.RemoveAll(filepath.Join(s.dir, test.file)))
 			s.setup("a b c")
 			s.formed("a", "b", "c")
-			s.wants(s.read("a/settings"), "keep-deleted=24h")
 		})
 	}
 }

@@ -143,7 +143,7 @@ func printRemoval(out io.Writer, t *target, request releaseapi.Request, plan *re
 	if !request.RemoveClaims {
 		return "Remove the release, and keep its volumes?"
 	}
-	fmt.Fprintf(out, "The release's revisions are deleted for good. The data of deleted claims is lost too, unless the setting keep-deleted is on: "+
+	fmt.Fprintf(out, "The release's revisions are deleted for good. The data of deleted claims is kept as the setting keep-deleted says: "+
 		"within that time, `peer undo -n %s release/%s` restores the claims, and a later `peer up` uses them.\n", t.namespace, t.release)
 	if !request.RemoveAllClaims && slices.ContainsFunc(plan.Changes, func(c releaseapi.Change) bool { return c.Action == releaseapi.Keep }) {
 		fmt.Fprintln(out, "As in Docker, bind mounts and volumes that the project no longer declares stay; --all-volumes deletes them.")

@@ -47,3 +47,7 @@ var ReplicaClaims = declare(Feature{
 	Name: "volumes of replicas", Needs: V08, Page: "compose-volumes-reference.md#volumes-of-replicas",
 	Otherwise: "a new pod may get a temporary volume in place of its claim, whose data stays",
 })
+
+// KeptByDefault has the defaults that keep data after a mistake. Each peer applies its own defaults, so nothing checks the level.
+var KeptByDefault = declare(Feature{Name: "the defaults of keep-deleted and backup-retention", Needs: V08, Page: "settings.md",
+	Otherwise: "an older peer may delete volumes and backups as before, unless `peer set` has stored both settings"})

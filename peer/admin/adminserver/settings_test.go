@@ -37,7 +37,7 @@ import (
 
 // TestSettingsBehaveAsReleased replays a transcript that was recorded with version 0.5. Each request is followed by the response, and by what the
 // request changed in the list of settings, in the meta shard's records and in API objects. Settings that 0.5 lacks are ignored.
-// Renamed settings have today's names.
+// Renamed settings have today's names, and unset ones today's defaults.
 func TestSettingsBehaveAsReleased(t *testing.T) {
 	transcript := string(must(os.ReadFile("testdata/settings-0.5.txt"))(t))
 	s := newSettingsSession(t)

@@ -50,6 +50,7 @@ var datastoreSteps = []datastoreStep{
 	{what: "record the keys of the last backup", run: Datastore.recordBackupKeys},
 	{what: "delete the outdated backup states of local volumes", run: Datastore.deleteGoodChains},
 	{what: "replace the secrets of join tokens by hashes", run: Datastore.hashTokens, inDataShard: true},
+	{what: "store the default of keep-deleted", run: Datastore.storeKeepDeleted},
 }
 
 // Run runs the steps that the datastore has not had yet. It retries a failed step, and returns when all are complete or ctx is canceled.

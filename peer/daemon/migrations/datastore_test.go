@@ -27,6 +27,7 @@ import (
 	"shoal/peer/pki/kube"
 	"shoal/peer/state/records"
 	"shoal/peer/wire/backupplan"
+	"shoal/peer/wire/setting"
 	"shoal/peer/wire/storekey"
 )
 
@@ -58,6 +59,7 @@ var conversions = map[string]struct{ before, after record }{
 	storekey.Revoked + "gone":        {record{"edge", 0}, record{"edge", inDays(400)}},
 	storekey.FormerGuests + "torn":   {record{`{"PeerID`, 0}, record{`{"PeerID`, inDays(90)}},
 	storekey.BackupVolumes + "db":    {record{`{` + volumeOf04 + `,"good":` + chainOf04 + `}`, 0}, record{`{` + volumeOf04 + `}`, 0}},
+	storekey.KeepDeleted:             {record{}, record{`{"for":86400000000000}`, 0}},
 	storekey.BackupState: {
 		record{`{"last":{` + madeOf04 + `},"begun":"2026-01-02T03:00:00Z","new":1}`, 0},
 		record{`{"last":{` + madeOf04 + `,"for":"age1old"},"begun":"2026-01-02T03:00:00Z","new":1}`, 0},
@@ -300,6 +302,7 @@ func TestDatastoreOverwritesNoConcurrentChange(t *testing.T) {
 		{storekey.FormerGuests + "edge", storekey.FormerGuests + "edge", record{}},
 		{storekey.BackupVolumes + "db", storekey.BackupVolumes + "db", record{value: `{"run":"2027-01-01T00:00:00Z"}`}},
 		{storekey.BackupState, storekey.BackupState, record{value: `{"last":{"name":"b.backup","for":"age1new"}}`}},
+		{storekey.KeepDeleted, storekey.KeepDeleted, record{value: `{"for":0}`}},
 		{storekey.BackupState, storekey.BackupSettings, record{value: `{"for":"age1new"}`}},
 	} {
 		c.reset()
@@ -347,13 +350,13 @@ func TestDatastoreRecordOfTheLastStep(t *testing.T) {
 	}
 }
 
-// The records need no API, which may wait for a shard.
+// The steps before the first one for API objects need no API, which may wait for a shard.
 func TestDatastoreMigratesRecordsWithoutTheAPI(t *testing.T) {
 	c := newCluster(t)
 	d := c.datastore()
 	d.API = func(context.Context) (kubernetes.Interface, error) { return nil, context.DeadlineExceeded }
 	err := d.migrate(t.Context())
-	if old := c.wantNothingLost(); !errors.Is(err, context.DeadlineExceeded) || !slices.Equal(old, []string{"the join token"}) {
+	if old := c.wantNothingLost(); !errors.Is(err, context.DeadlineExceeded) || !slices.Equal(old, []string{storekey.KeepDeleted, "the join token"}) {
 		t.Errorf("not migrated: %q; the error is %v", old, err)
 	}
 }
@@ -379,6 +382,20 @@ func TestBackupStateWithoutABackupStays(t *testing.T) {
 		must(t, c.datastore().recordBackupKeys(t.Context()))
 		if got := c.read(storekey.BackupState); got != state {
 			t.Errorf("%+v has become %+v", state, got)
+		}
+	}
+}
+
+func TestKeepDeletedIsOnUnlessOffIsStored(t *testing.T) {
+	c := newCluster(t)
+	book := records.New(c.Host, time.Now)
+	for stored, want := range map[string]string{"": "24h", `{"for":0}`: "off", `{"for":3600000000000}`: "1h"} {
+		c.put(map[string]record{storekey.KeepDeleted: {value: stored}})
+		for _, when := range []string{"before", "after"} {
+			if got, err := setting.KeepDeleted.GetText(t.Context(), book); err != nil || got != want {
+				t.Errorf("%s the migration, the record %q means %s, want %s: %v", when, stored, got, want, err)
+			}
+			must(t, c.datastore().storeKeepDeleted(t.Context()))
 		}
 	}
 }

@@ -3,11 +3,13 @@ package migrations
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 
 	"shoal/consensus/store"
 	"shoal/internal/jsonfields"
 	"shoal/peer/pki"
 	"shoal/peer/wire/backupplan"
+	"shoal/peer/wire/setting"
 	"shoal/peer/wire/storekey"
 )
 
@@ -79,4 +81,13 @@ func (d Datastore) deleteGoodChains(ctx context.Context) error {
 		value, _ := json.Marshal(fields) // cannot fail: the values were just decoded
 		return []store.Op{{Key: volume.Key, Value: value}}
 	})
+}
+
+// storeKeepDeleted stores the default, because 0.7 reads a missing record as off. Its nodes would delete the volumes that this release keeps.
+func (d Datastore) storeKeepDeleted(ctx context.Context) error {
+	stored, err := d.get(ctx, storekey.KeepDeleted)
+	if err != nil || stored.Mod != 0 {
+		return err
+	}
+	return d.commit(ctx, []store.KV{stored}, store.Op{Key: stored.Key, Value: fmt.Appendf(nil, `{"for":%d}`, setting.DefaultKeepDeleted)})
 }

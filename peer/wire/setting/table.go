@@ -12,6 +12,9 @@ import (
 // smallDisks describes diskspace.Budget.
 const smallDisks = "The default is at most 5 % of the disk."
 
+// DefaultKeepDeleted is the default of KeepDeleted. A user's off is stored as 0.
+const DefaultKeepDeleted = 24 * time.Hour
+
 // The settings, in the order in which `peer set` and the manual list them.
 var (
 	Voters = stored(Setting{Name: "voters",
@@ -69,7 +72,7 @@ var (
 		Help: "Backup schedule: a duration, or a cron expression in UTC."},
 		backupSchedule, field(Backups, func(r *backupplan.Settings) *string { return &r.Schedule }))
 	BackupRetention = stored(Setting{Name: "backup-retention",
-		Help: "Backup retention: a number, last=N,daily=N,weekly=N, or all."},
+		Help: "Backup retention: a number, within=DURATION,last=N,daily=N,weekly=N, or all."},
 		backupRetention, field(Backups, func(r *backupplan.Settings) *string { return &r.Keep }))
 	BackupMaxPause = stored(Setting{Name: "backup-max-pause",
 		Help: "How long a backup may freeze the pods of a local volume."},
@@ -130,7 +133,7 @@ var (
 		archiveSize, field(Logs, func(r *Retention) *int64 { return &r.Bytes }))
 	KeepDeleted = stored(Setting{Name: "keep-deleted",
 		Help: "How long the volumes of deleted claims and the previous values of Secrets are kept for peer undo."},
-		undoPeriod, ownRecord(storekey.KeepDeleted, "for", time.Duration(0)))
+		undoPeriod, ownRecord(storekey.KeepDeleted, "for", DefaultKeepDeleted))
 	AlertWebhook = custom(Setting{Name: "alert-webhook",
 		Help: "Address that alerts are posted to, as Alertmanager does and with a text for chats."})
 	AlertMail = custom(Setting{Name: "alert-mail",
