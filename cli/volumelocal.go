@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
+	"path"
 	"strings"
 	"time"
 
@@ -25,10 +25,8 @@ func (c *volumeRestore) restoreLocal(ctx context.Context, peer *adminapi.Client,
 	to := adminapi.FilesRestore{Claim: claim.Name, Template: backup.Claim, Class: c.Class, Node: c.To, Bytes: backup.Chain.Bytes, Replace: true}
 	if claim.Name == backup.Name {
 		to.Former = backup.Node
-	} else if to.Template != nil { // selectors, Helm and kubectl apply must not mistake a copy for the original
-		to.Template.Labels = nil
-		// Keep the source annotation of a Compose claim: it determines where the project's services see the files.
-		maps.DeleteFunc(to.Template.Annotations, func(key, _ string) bool { return key != releaseapi.ClaimSourceAnnotation })
+	} else if to.Template != nil {
+		to.Template.ObjectMeta = releaseapi.CopyMeta(path.Base(claim.Name), &to.Template.ObjectMeta)
 	}
 	dryRun := to
 	dryRun.DryRun = true

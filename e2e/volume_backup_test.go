@@ -15,8 +15,10 @@ import (
 	"testing"
 	"time"
 
+	"shoal/internal/rules/composepod"
 	"shoal/internal/testkit/polling"
 	"shoal/peer/wire/adminapi"
+	"shoal/peer/wire/releaseapi"
 	"shoal/runtime/replvol/control"
 	"shoal/runtime/replvol/rig"
 	"shoal/sim/lab"
@@ -41,6 +43,7 @@ func TestVolumeBackups(t *testing.T) {
 		{"the passphrase changes", b.passphrase},
 		{"backups of deleted volumes expire", b.retention},
 		{"a pod's local and replicated claims are restored from one backup", b.mixedPod},
+		{"a copy of a Compose volume shows the same files", b.composeCopies},
 	})
 }
 
@@ -260,6 +263,52 @@ func (b volumeBackups) mixedPod(t *testing.T) {
 	wants(t, b.says(t, b.restore(ns+"/data", "--at", saved[1], "--yes")...), "from "+saved[1])
 	b.apply(t, ns, databasePod("sleep 1000"))
 	wants(t, b.in(t, ns, "db", "cat /data/state /wal/state"), "saved\nsaved")
+}
+
+// composeCopies has claims as `peer up` creates them. Their services see the subdirectory data.
+func (b volumeBackups) composeCopies(t *testing.T) {
+	const ns = "copies"
+	b.kubectl(t, "create", "namespace", ns)
+	b.says(t, "set", "backup-max-pause", "1m")
+	for name, class := range map[string]string{"rows": "replicated", "staged": "local", "plain": "local"} {
+		b.apply(t, ns, replicatedClaim(name, class, "32Mi", "")+holder(name, ""))
+		b.in(t, ns, name, "mkdir /data/data; echo "+name+" >/data/data/table; sync")
+		if name != "plain" {
+			b.kubectl(t, "-n", ns, "label", "pvc", name, composepod.ProjectLabel+"=shop")
+			b.kubectl(t, "-n", ns, "annotate", "pvc", name, releaseapi.ClaimSourceAnnotation+"=volume "+name)
+		}
+	}
+	b.says(t, "backup", "create", "--wait")
+	b.stop(t, ns, "rows")
+	b.kubectl(t, "-n", ns, "delete", "pod", "staged", "plain")
+	shows := func(claim, want string) {
+		t.Helper()
+		dir := filepath.Join(b.Dir, "exported-"+claim)
+		b.says(t, "volume", "export", ns+"/"+claim, dir)
+		wants(t, read(t, filepath.Join(dir, "table")), want)
+	}
+	b.says(t, b.restore(ns+"/rows-copy", "--of", ns+"/rows", "--yes")...)
+	shows("rows-copy", "rows")
+	b.apply(t, ns, replicatedClaim("clone", "replicated", "32Mi", "dataSource: {kind: PersistentVolumeClaim, name: rows}")+holder("clone", ""))
+	b.in(t, ns, "clone", "true")
+	b.stop(t, ns, "clone")
+	shows("clone", "rows")
+
+	b.fails(t, b.restore(ns+"/staged", "--of", ns+"/plain", "--yes"), "services would not see the files")
+	b.says(t, b.restore(ns+"/plain", "--of", ns+"/staged", "--yes")...)
+	shows("plain", "staged")
+
+	// The stage is local. The commands of the refusal bring the files into it.
+	_, refusal := b.Peers[0].Command(t.Context(), b.restore(ns+"/staged", "--of", ns+"/rows", "--yes")...)
+	commands := regexp.MustCompile("`peer ([^`]+)`").FindAllStringSubmatch(flat(fmt.Sprint(refusal)), -1)
+	if len(commands) != 3 {
+		t.Fatalf("the refusal is %v", refusal)
+	}
+	complete := strings.NewReplacer("FILE", b.key+" --yes", "old.tar", filepath.Join(b.Dir, "old.tar"), "--replace", "--replace --yes")
+	for _, command := range commands {
+		b.says(t, strings.Fields(complete.Replace(command[1]))...)
+	}
+	shows("staged", "rows")
 }
 
 func (b volumeBackups) badTargets(t *testing.T) {

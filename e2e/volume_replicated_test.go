@@ -168,6 +168,7 @@ func (r replicating) snapshots(t *testing.T) {
 	}
 	r.apply(t, ns, replicatedClaim("source", "replicated", "16Mi", "")+holder("source", ""))
 	r.in(t, ns, "source", "echo then >/data/file")
+	r.kubectl(t, "-n", ns, "annotate", "pvc", "source", "compose.shoal.io/source=volume source")
 	r.apply(t, ns, "{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: then}}")
 	r.apply(t, ns, fmt.Sprintf(`{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshotContent, metadata: {name: then,
   annotations: {snapshot.storage.kubernetes.io/volumesnapshot-being-deleted: "yes"},
@@ -187,6 +188,7 @@ func (r replicating) snapshots(t *testing.T) {
 	r.kubectl(t, "-n", shelf, "delete", "pvc", "thief")
 	r.apply(t, ns, replicatedClaim("again", "replicated", "16Mi", from)+holder("again", ""))
 	wants(t, r.in(t, ns, "again", "cat /data/file"), "then")
+	wants(t, r.kubectl(t, "-n", ns, "get", "pvc", "again", "-o", "jsonpath={.metadata.annotations}"), `"compose.shoal.io/source":"volume again"`)
 	r.volumeIs(t, ns+"/then", "Healthy", "2 of 2")
 	r.kubectl(t, "delete", "volumesnapshotcontent", "then")
 }

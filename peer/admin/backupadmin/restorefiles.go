@@ -47,6 +47,10 @@ func (r Restores) Files(ctx context.Context, to adminapi.FilesRestore, from io.R
 	if err != nil {
 		return err
 	}
+	layout, err := volumeadmin.PlanLayout(t.claim, to.Template)
+	if err != nil {
+		return err
+	}
 	dir := t.after.Spec.Local.Path
 	err = serving.Nodes.Receive(ctx, r.peerOf(t.node), localvol.Delivery{
 		Volume: filejob.Volume{Name: t.after.Name, Dir: dir, Namespace: t.claim.Namespace, Claim: t.claim.Name},
@@ -76,7 +80,7 @@ func (r Restores) Files(ctx context.Context, to adminapi.FilesRestore, from io.R
 	}
 	_ = node.ReportLoss(ctx, serving.Client, t.after, false, nil) // or the node does so a little later
 	progress(fmt.Sprintf("Claim %s is restored on %s.", to.Claim, t.node.Name))
-	return nil
+	return layout.Apply(ctx, serving.Client)
 }
 
 func (r Restores) findTarget(ctx context.Context, serving *Serving, to adminapi.FilesRestore) (*filesTarget, error) {

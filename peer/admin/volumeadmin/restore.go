@@ -26,6 +26,7 @@ import (
 	"shoal/peer/volume/agent"
 	"shoal/peer/volume/controller"
 	"shoal/peer/wire/adminapi"
+	"shoal/peer/wire/releaseapi"
 	"shoal/placement"
 	"shoal/placement/replvol"
 	"shoal/runtime/replvol/disk"
@@ -57,6 +58,10 @@ func (s Service) Restore(ctx context.Context, to adminapi.VolumeRestore, from io
 		return s.restoreClaim(ctx, to, head, stream, progress)
 	}
 	host, r, err := s.find(ctx, to.Volume)
+	var layout Layout
+	if err == nil {
+		layout, err = layoutOfVolume(ctx, host, r, head)
+	}
 	if err == nil {
 		err = s.checkOverwrite(ctx, host, r, head)
 	}
@@ -73,7 +78,31 @@ func (s Service) Restore(ctx context.Context, to adminapi.VolumeRestore, from io
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
 	progress(fmt.Sprintf("Volume %s is restored on %s. Its other replicas are being rebuilt.", r.Name, s.Self.Name))
-	return nil
+	return layout.Apply(ctx, host.Client)
+}
+
+// originalOf returns the claim of a backup, or nil if the volume had none.
+func originalOf(head *volumefile.Head) *corev1.PersistentVolumeClaim {
+	if head.Released {
+		return nil
+	}
+	return head.Manifest
+}
+
+func layoutOfVolume(ctx context.Context, host *Host, r *replvol.Record, head *volumefile.Head) (Layout, error) {
+	pv, err := host.PersistentVolume(ctx, r.Name)
+	if err != nil || pv == nil || pv.Spec.ClaimRef == nil {
+		return Layout{}, err
+	}
+	ref := pv.Spec.ClaimRef
+	switch claim, err := host.Client.CoreV1().PersistentVolumeClaims(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{}); {
+	case apierrors.IsNotFound(err), err == nil && claim.UID != ref.UID:
+		return Layout{}, nil
+	case err != nil:
+		return Layout{}, err
+	default:
+		return PlanLayout(claim, originalOf(head))
+	}
 }
 
 func (s Service) checkOverwrite(ctx context.Context, host *Host, r *replvol.Record, head *volumefile.Head) error {
@@ -185,6 +214,10 @@ func (s Service) restoreClaim(ctx context.Context, to adminapi.VolumeRestore, he
 		return err
 	}
 	claim, plan, err := s.planClaim(ctx, host, to, head)
+	var layout Layout
+	if err == nil {
+		layout, err = PlanLayout(claim, originalOf(head))
+	}
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
@@ -206,7 +239,7 @@ func (s Service) restoreClaim(ctx context.Context, to adminapi.VolumeRestore, he
 		return fmt.Errorf("the backup is restored into volume %s, but claim %s is not bound to it: %w", plan.Record.Name, to.Volume, err)
 	}
 	progress(fmt.Sprintf("Claim %s is restored on %s, as volume %s. Its other replicas are being built.", to.Volume, s.Self.Name, plan.Record.Name))
-	return nil
+	return layout.Apply(ctx, host.Client)
 }
 
 func (s Service) planClaim(ctx context.Context, host *Host, to adminapi.VolumeRestore,
@@ -242,10 +275,11 @@ func (s Service) planClaim(ctx context.Context, host *Host, to adminapi.VolumeRe
 // claimOfBackup returns the claim that a backup was taken of, under the requested name.
 func claimOfBackup(to adminapi.VolumeRestore, head *volumefile.Head) *corev1.PersistentVolumeClaim {
 	claim := cmp.Or(head.Manifest, &corev1.PersistentVolumeClaim{}).DeepCopy()
-	if to.Volume != head.Claim { // a copy must not be taken for the original by selectors, Helm or kubectl apply
-		claim.Labels, claim.Annotations = nil, nil
+	namespace, name, _ := strings.Cut(to.Volume, "/")
+	if to.Volume != head.Claim {
+		claim.ObjectMeta = releaseapi.CopyMeta(name, &claim.ObjectMeta)
 	}
-	claim.Namespace, claim.Name, _ = strings.Cut(to.Volume, "/")
+	claim.Namespace, claim.Name = namespace, name
 	spec := &claim.Spec
 	spec.StorageClassName = new(cmp.Or(to.Class, ptr.Deref(spec.StorageClassName, ""), controller.Class().Name))
 	spec.VolumeMode = new(cmp.Or(head.Mode, corev1.PersistentVolumeFilesystem))

@@ -37,7 +37,8 @@ func (t Target) checkKind(backup backupplan.Item, at time.Time) error {
 	}
 	return fmt.Errorf("the backup from %s is of a %s volume, and the claim %s is %s. Restore the backup into a new claim with "+
 		"`peer backup restore-volume %[3]s-old %[5]s --of %[6]s --at %[1]s --key-file FILE`, "+
-		"and copy the files with `peer volume export` and `import`", backupplan.Stamp(at), backup.Kind, t.Name, t.Kind, t.Location, backup.Volume)
+		"and copy the files with `peer volume export %[3]s-old old.tar` and `peer volume import %[3]s old.tar --replace`",
+		backupplan.Stamp(at), backup.Kind, t.Name, t.Kind, t.Location, backup.Volume)
 }
 
 // suggest returns the error for a claim that has only the backup of a deleted claim's volume. of selects that volume.

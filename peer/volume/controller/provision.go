@@ -13,11 +13,13 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/bytesize"
 	"shoal/internal/rules/reclaim"
+	"shoal/peer/wire/releaseapi"
 	"shoal/placement/replvol"
 	"shoal/runtime/replvol/driver"
 )
@@ -31,6 +33,8 @@ type order struct {
 	claim *corev1.PersistentVolumeClaim
 	class *storagev1.StorageClass
 	size  int64
+	// original is the metadata of the data source, once that is found.
+	original *metav1.ObjectMeta
 }
 
 // provision creates a claim's volume: first the record, then the PersistentVolume. Both are named after the claim's UID, so an
@@ -136,6 +140,9 @@ func (p *pass) createRecord(ctx context.Context, o *order) error {
 		return err
 	}
 	if source != nil {
+		if err := p.inheritLayout(ctx, o); err != nil {
+			return err
+		}
 		return p.createClone(ctx, r, source)
 	}
 	r.Blank = true
@@ -143,6 +150,19 @@ func (p *pass) createRecord(ctx context.Context, o *order) error {
 		r.Add(id, p.hostByID(id).Name, true)
 	}
 	return p.write(ctx, r)
+}
+
+// inheritLayout makes a clone show the files that its source showed. A claim that says so itself is left as it is: the snapshots of earlier
+// releases record nothing.
+func (p *pass) inheritLayout(ctx context.Context, o *order) error {
+	if releaseapi.IsComposeClaim(&o.claim.ObjectMeta) {
+		return nil
+	}
+	patch, err := releaseapi.CopyPatch(&o.claim.ObjectMeta, o.original)
+	if patch != nil {
+		_, err = p.Client.CoreV1().PersistentVolumeClaims(o.claim.Namespace).Patch(ctx, o.claim.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	}
+	return err
 }
 
 // createClone creates a volume with one replica, on the node that holds its source. The other replicas are added later, as for any
@@ -221,7 +241,7 @@ func (p *pass) sourceOf(ctx context.Context, o *order) (source *replvol.Record, 
 	case "/PersistentVolumeClaim":
 		handle, err = p.cloneSource(o, ref.Name)
 	case snapshotGroup + "/VolumeSnapshot":
-		handle, err = p.snapshotSource(ctx, o.claim, ref.Name)
+		handle, err = p.snapshotSource(ctx, o, ref.Name)
 	default:
 		return nil, errNotOurs
 	}
@@ -252,6 +272,7 @@ func (p *pass) cloneSource(o *order, name string) (string, error) {
 	case pv.Spec.CSI.FSType != o.fileSystem(o.claim) && (pv.Spec.CSI.FSType != "" || isBlock(pv.Spec.VolumeMode) != isBlock(o.claim.Spec.VolumeMode)):
 		return "", fmt.Errorf("source claim %s has a different volume mode or file system", name)
 	default:
+		o.original = &from.ObjectMeta
 		return pv.Spec.CSI.VolumeHandle, nil
 	}
 }

@@ -12,9 +12,11 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic/dynamicinformer"
 	"k8s.io/client-go/tools/cache"
 
+	"shoal/peer/wire/releaseapi"
 	"shoal/placement/replvol"
 )
 
@@ -114,6 +116,9 @@ func (p *pass) reconcileSnapshot(ctx context.Context, u *unstructured.Unstructur
 	if _, begun, _ := unstructured.NestedString(u.Object, "status", "snapshotHandle"); p.Volumes.Get(c.handle()) == nil {
 		problem = fmt.Errorf("there is no snapshot %s", c.handle())
 		if !begun && c.Spec.Source.VolumeHandle != "" {
+			if patched, err := p.recordLayout(ctx, c); patched || err != nil {
+				return err // the change causes another pass
+			}
 			problem = p.beginSnapshot(ctx, c)
 		}
 	}
@@ -149,6 +154,23 @@ func (p *pass) reconcileSnapshot(ctx context.Context, u *unstructured.Unstructur
 	return err
 }
 
+// recordLayout notes in a snapshot's content where its claim has the files, because the snapshot may outlive the claim.
+func (p *pass) recordLayout(ctx context.Context, c *content) (patched bool, err error) {
+	pv := p.byHandle[c.Spec.Source.VolumeHandle]
+	if pv == nil || pv.Spec.ClaimRef == nil {
+		return false, nil
+	}
+	claim, missing := p.claims.PersistentVolumeClaims(pv.Spec.ClaimRef.Namespace).Get(pv.Spec.ClaimRef.Name)
+	if missing != nil || claim.UID != pv.Spec.ClaimRef.UID {
+		return false, nil
+	}
+	patch, err := releaseapi.CopyPatch(&c.ObjectMeta, &claim.ObjectMeta)
+	if patch != nil {
+		_, err = p.Dynamic.Resource(contentKind).Patch(ctx, c.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	}
+	return patch != nil, err
+}
+
 func (p *pass) beginSnapshot(ctx context.Context, c *content) error {
 	source, ref := p.Volumes.Get(c.Spec.Source.VolumeHandle), c.Spec.VolumeSnapshotRef
 	if source == nil || source.Deleted {
@@ -176,7 +198,8 @@ func (p *pass) deleteSnapshot(ctx context.Context, u *unstructured.Unstructured,
 
 // snapshotSource returns the volume name of a VolumeSnapshot. The content must refer back to the snapshot, because any user can
 // create a snapshot that names another user's content.
-func (p *pass) snapshotSource(ctx context.Context, claim *corev1.PersistentVolumeClaim, name string) (string, error) {
+func (p *pass) snapshotSource(ctx context.Context, o *order, name string) (string, error) {
+	claim := o.claim
 	snapshot, err := p.Dynamic.Resource(snapshotKind).Namespace(claim.Namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return "", fmt.Errorf("source snapshot %s: %w", name, err)
@@ -199,6 +222,7 @@ func (p *pass) snapshotSource(ctx context.Context, claim *corev1.PersistentVolum
 	case c.Spec.SourceVolumeMode != nil && isBlock(c.Spec.SourceVolumeMode) != isBlock(claim.Spec.VolumeMode) && c.Annotations[allowModeChange] != "true":
 		return "", fmt.Errorf("snapshot %s has a different volume mode, and its content lacks the annotation %s", name, allowModeChange)
 	default:
+		o.original = &c.ObjectMeta
 		return c.handle(), nil
 	}
 }
