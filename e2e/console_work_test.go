@@ -339,7 +339,7 @@ func deletionsAreConfirmed(t *testing.T, c *console) {
 
 	c.page.open(t, c.origin+"/ui/#/changes?until="+c.deskCreated)
 	c.page.press(t, "Delete Namespace desk")
-	c.page.shows(t, "namespaces/desk: will be deleted", "This data will be lost",
+	c.page.shows(t, "namespaces/desk: will be deleted", "This data will be lost", "This data is kept for 24h",
 		"PersistentVolumeClaim desk/data (64Mi): its volume and all its files", "1 Deployment")
 	c.page.accessible(t, "delete")
 	c.kubectl(t, "-n", "desk", "create", "secret", "generic", "late")

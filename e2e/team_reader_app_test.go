@@ -63,6 +63,7 @@ func variableIsSet(t *testing.T, c *console, p *project) {
 	page.open(t, c.origin+"/ui/#/app/shop/shop?tab=variables")
 	page.press(t, "Add a variable")
 	page.fill(t, "Name", "no name")
+	page.fill(t, "New value", "x")
 	page.press(t, "Store only")
 	page.shows(t, "name of a variable must have only")
 	page.fill(t, "Name", "V")
@@ -78,12 +79,35 @@ func variableIsSet(t *testing.T, c *console, p *project) {
 	page.accessible(t, "variables")
 
 	page.press(t, "Change V")
-	page.fill(t, "New value", "stored")
+	const blocked = `[...document.querySelectorAll("dialog button")].filter(b => b.disabled || b.ariaDisabled === "true").length === 2`
+	page.shows(t, "Use an empty value")
+	page.holds(t, blocked)
+	page.fill(t, "New value", "first")
 	page.press(t, "Store only")
 	page.shows(t, "Not deployed")
 	page.lacks(t, "pa$$word")
 	page.press(t, "Apply 1 change")
+	page.shows(t, "nothing has changed yet")
+	p.peer(t, 0, "env set V=colleague")
+	page.pressInDialog(t, "Deploy")
+	page.shows(t, "were changed since the plan", "this is the new plan")
+	page.pressInDialog(t, "Cancel")
+	page.press(t, "Change V")
+	page.fill(t, "New value", "stored\n")
+	page.press(t, "Preview")
 	deploy(4, "stored")
+
+	page.press(t, "Add a variable")
+	page.fill(t, "Name", "V")
+	page.fill(t, "New value", "another")
+	page.shows(t, "V is stored already")
+	page.holds(t, blocked)
+	page.pressInDialog(t, "Cancel")
+	p.peer(t, 0, "env set V=discarded")
+	page.press(t, "Reset V")
+	page.confirm(t, "V")
+	page.lacks(t, "Not deployed")
+	wants(t, p.peer(t, 0, "env list --values"), "stored")
 
 	// A return to the deployed value deploys nothing, but must replace the stored value.
 	page.press(t, "Change V")
@@ -126,11 +150,15 @@ func volumeIsRestored(t *testing.T, c *console, p *project) {
 	}
 	p.shell(t, "web", "echo saved >/data/note")
 	page.press(t, "Back up now")
-	page.shows(t, place, "nothing has changed yet")
+	page.shows(t, place, "nothing has changed yet", "No backup will be deleted")
 	page.accessible(t, "backup")
 	page.pressInDialog(t, "Back up")
 	page.shows(t, "The backup is complete.", "shop/data: saved")
 	page.pressInDialog(t, "Close")
+	must1(c.Peers[0].Command(t.Context(), "set", "backup-retention", "1"))(t)
+	page.press(t, "Back up now")
+	page.shows(t, "The retention will delete", ".backup")
+	page.pressInDialog(t, "Cancel")
 	p.shell(t, "web", "echo spoiled >/data/note; touch /data/later")
 
 	page.press(t, "Restore data")
@@ -182,4 +210,56 @@ func keyIsNotStored(t *testing.T, c *console, key string) {
 		}
 		return nil
 	}))
+}
+
+func deletedClaimIsNamed(t *testing.T, c *console) {
+	c.page.open(t, c.origin+"/ui/#/of/shop/PersistentVolumeClaim/data")
+	c.page.press(t, "Delete…")
+	c.page.shows(t, "This data is kept for 24h", "which uses it")
+	c.page.lacks(t, "will be lost")
+	c.page.confirm(t, "data")
+	c.page.holds(t, `!document.querySelector("dialog")`)
+	c.page.open(t, c.origin+"/ui/#/app/shop/shop")
+	c.page.press(t, "Restart web")
+	c.page.shows(t, "PersistentVolumeClaim shop/data", "the claim was deleted", "Type web to confirm")
+	c.page.accessible(t, "restart-loses")
+	c.page.pressInDialog(t, "Cancel")
+}
+
+func createIsWholeOrSaysSo(t *testing.T, c *console) {
+	const manifest = `apiVersion: v1
+kind: Namespace
+metadata: {name: half}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: notes, namespace: half}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web, namespace: half}
+spec: {ports: [{port: 99999}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: job, namespace: half}
+spec: {serviceAccountName: missing, containers: [{name: main, image: none}]}
+`
+	c.page.open(t, c.origin+"/ui/#/new")
+	c.page.reachEditor(t)
+	c.page.retype(t, "", manifest)
+	c.page.press(t, "Preview changes")
+	c.page.shows(t, "spec.ports[0].port: Invalid value: 99999")
+	c.page.lacks(t, "will be created")
+	c.page.pressInDialog(t, "Close")
+	c.gone(t, "namespace/half")
+
+	// Only the new namespace can tell that it has no such account.
+	c.page.reachEditor(t)
+	c.page.retype(t, "99999", "80")
+	c.page.press(t, "Preview changes")
+	c.page.shows(t, "namespaces/half: will be created")
+	c.page.pressInDialog(t, "Apply")
+	c.page.shows(t, "Only a part was applied, and it stays: namespaces/half, configmaps/notes, services/web", "pods/job: will be created")
+	c.page.lacks(t, "namespaces/half: will be created")
 }

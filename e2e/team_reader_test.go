@@ -78,4 +78,6 @@ volumes: {data: }`})
 	admin.page.shows(t, "kubernetes-admin via")
 	variableIsSet(t, admin, p)
 	volumeIsRestored(t, admin, p)
+	deletedClaimIsNamed(t, admin)
+	createIsWholeOrSaysSo(t, admin)
 }

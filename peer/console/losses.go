@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -61,13 +62,31 @@ func (q *question) losses() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	losses := impact.Of(objects, before, after)
+	keep, err := q.Records.KeepDeleted(q.ctx)
+	if err != nil {
+		return nil, err
+	}
+	losses := impact.Of(objects, before, after, keep)
 	for _, resource := range []string{"persistentvolumeclaims", "pods"} {
 		if (after == nil || before.GetKind() == "StatefulSet") && !q.may(corev1.Resource(resource), namespace) {
 			losses.Unknown, losses.Confirm = fmt.Sprintf("you may not list %s", resource), true
 		}
 	}
 	return losses, nil
+}
+
+// lossesOfStop lists the persistent data that goes with the pods which an operation stops or replaces.
+func (q *question) lossesOfStop(namespace string, tasks []diagnose.Task) (*impact.Losses, error) {
+	objects, err := q.objects(namespace)
+	if err != nil {
+		return nil, err
+	}
+	keep, err := q.Records.KeepDeleted(q.ctx)
+	return impact.OfStop(objects, func(o impact.Object) bool {
+		return slices.ContainsFunc(tasks, func(task diagnose.Task) bool {
+			return task.Service.Kind == o.Kind && task.Service.Name == o.GetName() && (task.Until == diagnose.PodsGone || len(task.Replaces) > 0)
+		})
+	}, keep), err
 }
 
 // objects reads the current objects of every kind that the user may list: those of one namespace with its Namespace and all volumes, or

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -50,7 +51,8 @@ func (q *question) operation() (any, error) {
 			}
 		}
 	}
-	return operation, nil
+	losses, err := q.lossesOfStop(app.Namespace, slices.Concat(operation.Stages...))
+	return map[string]any{"stages": operation.Stages, "losses": losses}, err
 }
 
 // measureTimeout bounds the wait for nodes that add up the files of volumes. A node goes on, and has the result for the next request.

@@ -6,12 +6,16 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/internal/rules/preview"
+	"shoal/peer/wire/setting"
 )
 
 // Object is one object of the cluster. Pods, claims, volumes and StatefulSets must have their Go types; for others the metadata is enough.
@@ -25,6 +29,9 @@ type Object struct {
 type Losses struct {
 	// Items describe the data that is lost, one volume or object each.
 	Items []string `json:"items"`
+	// Kept describe the data that is lost only after KeptFor, the setting keep-deleted. Until then an undo brings it back.
+	Kept    []string `json:"kept,omitempty"`
+	KeptFor string   `json:"keptFor,omitempty"`
 	// Objects counts by kind the other objects that are deleted.
 	Objects map[string]int `json:"objects,omitempty"`
 	// Unknown says why Items may be incomplete.
@@ -37,8 +44,9 @@ type Losses struct {
 // maxItems limits the list, so that the confirmation stays on the screen.
 const maxItems = 30
 
-// Of returns the effect of replacing the object before with after, or of deleting it if after is nil. Only objects are named.
-func Of(objects []Object, before, after *unstructured.Unstructured) *Losses {
+// Of returns the effect of replacing the object before with after, or of deleting it if after is nil. Only objects are named. keep is the
+// setting keep-deleted.
+func Of(objects []Object, before, after *unstructured.Unstructured, keep time.Duration) *Losses {
 	i := slices.IndexFunc(objects, func(o Object) bool {
 		return o.Kind == before.GetKind() && o.Resource.Group == before.GroupVersionKind().Group &&
 			o.GetNamespace() == before.GetNamespace() && o.GetName() == before.GetName()
@@ -46,21 +54,60 @@ func Of(objects []Object, before, after *unstructured.Unstructured) *Losses {
 	if i < 0 {
 		return &Losses{Items: []string{}, Unknown: "the object does not exist, or you may not list its kind", Confirm: true}
 	}
-	c := &cluster{objects: objects, losses: &Losses{Items: []string{}, Objects: map[string]int{}}}
+	if objects[i].Resource == namespaces && objects[i].GetLabels()[preview.ParentLabel] != "" {
+		keep = 0 // no undo restores a preview
+	}
+	c := newCluster(objects, keep)
 	if after == nil {
 		c.delete(objects[i])
 	} else {
 		c.update(objects[i], before, after)
 	}
-	if items := c.losses.Items; len(items) > maxItems {
-		c.losses.Items = append(items[:maxItems], fmt.Sprintf("and %d more", len(items)-maxItems))
+	return c.result()
+}
+
+// OfStop returns the persistent data that is lost when the pods of some workloads stop or restart.
+func OfStop(objects []Object, stops func(workload Object) bool, keep time.Duration) *Losses {
+	c := newCluster(objects, keep)
+	var pods []*corev1.Pod
+	for _, o := range objects {
+		if stops(o) {
+			pods = append(pods, c.podsOf(o)...)
+		}
 	}
-	return c.losses
+	c.losses.Confirm = c.loseHeldClaims(pods, nil)
+	return c.result()
 }
 
 type cluster struct {
 	objects []Object
+	keep    time.Duration
 	losses  *Losses
+}
+
+func newCluster(objects []Object, keep time.Duration) *cluster {
+	return &cluster{objects: objects, keep: keep, losses: &Losses{Items: []string{}, Objects: map[string]int{}}}
+}
+
+func (c *cluster) result() *Losses {
+	for _, list := range []*[]string{&c.losses.Items, &c.losses.Kept} {
+		if items := *list; len(items) > maxItems {
+			*list = append(items[:maxItems], fmt.Sprintf("and %d more", len(items)-maxItems))
+		}
+	}
+	return c.losses
+}
+
+func (c *cluster) count() int { return len(c.losses.Items) + len(c.losses.Kept) }
+
+// loseLater lists data that keep-deleted keeps, if it is on.
+func (c *cluster) loseLater(format string, args ...any) {
+	if c.keep == 0 {
+		c.lose(format, args...)
+		return
+	}
+	c.losses.Kept = append(c.losses.Kept, fmt.Sprintf(format, args...))
+	c.losses.KeptFor = setting.KeepDeleted.Format(c.keep)
 }
 
 func (c *cluster) lose(format string, args ...any) {
@@ -127,7 +174,7 @@ func (c *cluster) delete(root Object) {
 	for _, o := range all {
 		switch typed := o.Object.(type) {
 		case *corev1.PersistentVolumeClaim:
-			c.loseClaim(typed)
+			c.loseClaim(typed, c.users(typed, all))
 		case *corev1.PersistentVolume:
 			c.loseVolume(typed)
 		case *corev1.Pod:
@@ -135,7 +182,7 @@ func (c *cluster) delete(root Object) {
 		}
 		switch o.Resource {
 		case secrets:
-			c.lose("Secret %s: the history does not keep its content", nameOf(o))
+			c.loseLater("Secret %s: its content", nameOf(o))
 		case snapshots:
 			c.lose("VolumeSnapshot %s: its data, unless its deletionPolicy is Retain", nameOf(o))
 		case nodes:
@@ -148,9 +195,10 @@ func (c *cluster) delete(root Object) {
 	if root.Resource == definitions && len(all) > 1 {
 		c.lose("every object of %s, in all namespaces", root.GetName())
 	}
+	c.loseHeldClaims(pods, all)
 	c.loseEmptyDirs(pods, "")
 	_, isPod := root.Object.(*corev1.Pod)
-	c.losses.Confirm = !isPod || metav1.GetControllerOfNoCopy(root) == nil || len(c.losses.Items) > 0
+	c.losses.Confirm = !isPod || metav1.GetControllerOfNoCopy(root) == nil || c.count() > 0
 }
 
 func field(o *unstructured.Unstructured, path ...string) any {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -64,10 +65,9 @@ func manifest(t *testing.T, line string) *unstructured.Unstructured {
 	return u
 }
 
-func TestLosses(t *testing.T) {
-	var objects []Object
-	manifests := map[string]*unstructured.Unstructured{"gone": manifest(t, "v1 | Pod | gone")}
-	for line := range strings.SplitSeq(strings.TrimSpace(shop), "\n") {
+func parse(t *testing.T, lines string) (objects []Object, manifests map[string]*unstructured.Unstructured) {
+	manifests = map[string]*unstructured.Unstructured{"gone": manifest(t, "v1 | Pod | gone")}
+	for line := range strings.SplitSeq(strings.TrimSpace(lines), "\n") {
 		u := manifest(t, line)
 		resource, _ := meta.UnsafeGuessKindToResource(u.GroupVersionKind())
 		o := Object{u, u.GetKind(), resource.GroupResource()}
@@ -82,6 +82,11 @@ func TestLosses(t *testing.T) {
 		}
 		objects, manifests[nameOf(u)] = append(objects, o), u
 	}
+	return objects, manifests
+}
+
+func TestLosses(t *testing.T) {
+	objects, manifests := parse(t, shop)
 	const cache, files = "Pod shop/web-1-a: the files in emptyDir cache", "PersistentVolumeClaim shop/pg-1 (1Gi): its volume and all its files"
 	for _, test := range []struct {
 		name, update string // no update: the object is deleted
@@ -118,7 +123,7 @@ func TestLosses(t *testing.T) {
 		if test.update != "" {
 			after = manifest(t, "||||"+test.update)
 		}
-		got := Of(objects, manifests[test.name], after)
+		got := Of(objects, manifests[test.name], after, 0)
 		ok := len(got.Items) == len(test.lost) && got.Confirm == test.confirm && fmt.Sprint(got.Objects) == "map["+test.objects+"]"
 		for i := 0; ok && i < len(test.lost); i++ {
 			ok = strings.Contains(got.Items[i], test.lost[i])
@@ -126,5 +131,47 @@ func TestLosses(t *testing.T) {
 		if !ok || (got.Unknown != "") != (test.name == "gone") {
 			t.Errorf("%s %s: got %+v, want %+v", test.name, test.update, got, test)
 		}
+	}
+}
+
+// The claim rows was deleted while its pod ran.
+const blog = `
+v1 | Namespace | blog
+v1 | Secret | blog/password
+apps/v1 | Deployment | blog/db | | spec: {replicas: 1, template: {a: 1}}
+v1 | Pod | blog/db-a | db | spec: {nodeName: n1, volumes: [{persistentVolumeClaim: {claimName: rows}}, {persistentVolumeClaim: {claimName: wal}}]}
+v1 | PersistentVolumeClaim | blog/rows | | metadata: {deletionTimestamp: "2030-01-01T00:00:00Z"}, spec: {volumeName: pv-rows}
+v1 | PersistentVolumeClaim | blog/wal | | spec: {volumeName: pv-wal}
+v1 | PersistentVolume | pv-rows | | metadata: {annotations: {pv.kubernetes.io/provisioned-by: shoal.io/local}}
+v1 | PersistentVolume | pv-wal | | metadata: {annotations: {pv.kubernetes.io/provisioned-by: csi.example.com}}`
+
+func TestDeletedClaimGoesWithItsPod(t *testing.T) {
+	objects, manifests := parse(t, blog)
+	const rows = "[PersistentVolumeClaim blog/rows (0): its volume and all its files, because the claim was deleted and only running pods hold it]"
+	for keep, want := range map[time.Duration]string{0: rows + " []  true", 24 * time.Hour: "[] " + rows + " 24h true"} {
+		for name, got := range map[string]*Losses{
+			"restart":        Of(objects, manifests["blog/db"], manifest(t, "||||spec: {replicas: 1, template: {a: 2}}"), keep),
+			"scale":          Of(objects, manifests["blog/db"], manifest(t, "||||spec: {replicas: 0, template: {a: 1}}"), keep),
+			"delete the pod": Of(objects, manifests["blog/db-a"], nil, keep),
+			"stop":           OfStop(objects, func(o Object) bool { return o.Kind == "Deployment" }, keep),
+		} {
+			if text := fmt.Sprintf("%v %v %s %t", got.Items, got.Kept, got.KeptFor, got.Confirm); text != want {
+				t.Errorf("%s: got %s, want %s", name, text, want)
+			}
+		}
+	}
+	if got := Of(objects, manifests["blog/db"], manifest(t, "||||spec: {replicas: 2, template: {a: 1}}"), 0); got.Confirm || len(got.Items) > 0 {
+		t.Errorf("another replica: %+v", got)
+	}
+}
+
+func TestOnlyWhatAnUndoRestoresIsKept(t *testing.T) {
+	objects, manifests := parse(t, blog)
+	got := Of(objects, manifests["blog"], nil, time.Hour)
+	if len(got.Items) != 1 || !strings.Contains(got.Items[0], "blog/wal") || len(got.Kept) != 2 || got.Kept[0] != "Secret blog/password: its content" {
+		t.Errorf("the namespace: %+v", got)
+	}
+	if got := Of(objects, manifests["blog/wal"], nil, time.Hour); len(got.Items) != 1 || !strings.Contains(got.Items[0], "pod db-a, which uses it") {
+		t.Errorf("a claim in use: %+v", got)
 	}
 }

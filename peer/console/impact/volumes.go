@@ -9,6 +9,10 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	storagehelpers "k8s.io/component-helpers/storage/volume"
+
+	"shoal/internal/rules/localvolume"
+	"shoal/placement/replvol"
 )
 
 func (c *cluster) volumes() (all []*corev1.PersistentVolume) {
@@ -20,18 +24,74 @@ func (c *cluster) volumes() (all []*corev1.PersistentVolume) {
 	return all
 }
 
-// loseClaim lists a bound claim, unless its volume is known to be retained.
-func (c *cluster) loseClaim(claim *corev1.PersistentVolumeClaim) {
+// loseClaim lists a bound claim, unless its volume is known to be retained. A claim outlasts its deletion while users run.
+func (c *cluster) loseClaim(claim *corev1.PersistentVolumeClaim, users []*corev1.Pod) {
 	if claim.Spec.VolumeName == "" {
 		return
 	}
 	volumes, size := c.volumes(), claim.Spec.Resources.Requests.Storage()
+	what, provisioner := "its volume and all its files", ""
 	switch i := slices.IndexFunc(volumes, func(v *corev1.PersistentVolume) bool { return v.Name == claim.Spec.VolumeName }); {
 	case i < 0:
-		c.lose("PersistentVolumeClaim %s (%s): all its files, unless the reclaim policy of its volume is Retain", nameOf(claim), size)
-	case volumes[i].Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimRetain:
-		c.lose("PersistentVolumeClaim %s (%s): its volume and all its files", nameOf(claim), size)
+		what, provisioner = "all its files, unless the reclaim policy of its volume is Retain", claim.Annotations[storagehelpers.AnnStorageProvisioner]
+	case volumes[i].Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain:
+		return
+	case volumes[i].DeletionTimestamp == nil:
+		provisioner = volumes[i].Annotations[storagehelpers.AnnDynamicallyProvisioned]
 	}
+	if len(users) > 0 {
+		what += ", as soon as pod " + users[0].Name + ", which uses it, is replaced or deleted"
+	} else if claim.DeletionTimestamp != nil {
+		what += ", because the claim was deleted and only running pods hold it"
+	}
+	lose := c.lose
+	if provisioner == localvolume.Provisioner || provisioner == replvol.Driver {
+		lose = c.loseLater
+	}
+	lose("PersistentVolumeClaim %s (%s): %s", nameOf(claim), size, what)
+}
+
+// holds reports whether a pod keeps a deleted claim from going.
+func holds(pod *corev1.Pod, claim *corev1.PersistentVolumeClaim) bool {
+	return pod.Namespace == claim.Namespace && pod.Spec.NodeName != "" && slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
+		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name
+	})
+}
+
+// users returns the pods that hold a claim, and are not among the deleted objects.
+func (c *cluster) users(claim *corev1.PersistentVolumeClaim, deleted []Object) (pods []*corev1.Pod) {
+	for _, o := range c.objects {
+		if pod, is := o.Object.(*corev1.Pod); is && holds(pod, claim) && !slices.Contains(deleted, o) {
+			pods = append(pods, pod)
+		}
+	}
+	return pods
+}
+
+// loseHeldClaims lists the claims that were deleted earlier, and go with these pods. It skips the listed objects, and reports whether it found any.
+func (c *cluster) loseHeldClaims(pods []*corev1.Pod, listed []Object) bool {
+	before := c.count()
+	for _, o := range c.objects {
+		claim, is := o.Object.(*corev1.PersistentVolumeClaim)
+		if !is || claim.DeletionTimestamp == nil || slices.Contains(listed, o) {
+			continue
+		}
+		users := c.users(claim, nil)
+		if others := slices.DeleteFunc(slices.Clone(users), func(pod *corev1.Pod) bool { return slices.Contains(pods, pod) }); len(others) < len(users) {
+			c.loseClaim(claim, others)
+		}
+	}
+	return c.count() > before
+}
+
+// podsOf returns the pods that a workload owns.
+func (c *cluster) podsOf(workload Object) (pods []*corev1.Pod) {
+	for _, o := range c.cascade(workload) {
+		if pod, is := o.Object.(*corev1.Pod); is && o != workload && workload.GetNamespace() != "" {
+			pods = append(pods, pod)
+		}
+	}
+	return pods
 }
 
 func (c *cluster) loseVolume(volume *corev1.PersistentVolume) {
@@ -125,17 +185,15 @@ func (c *cluster) update(target Object, before, after *unstructured.Unstructured
 	case *appsv1.StatefulSet:
 		c.scaleDown(typed, before, after)
 	}
-	c.losses.Confirm = len(c.losses.Items) > 0
-
-	var pods []*corev1.Pod
-	for _, o := range c.cascade(target) {
-		if pod, is := o.Object.(*corev1.Pod); is && o != target && target.GetNamespace() != "" {
-			pods = append(pods, pod)
-		}
-	}
+	pods := c.podsOf(target)
 	_, was := ordinals(before, 0)
 	_, is := ordinals(after, 0)
-	if !reflect.DeepEqual(field(before, "spec", "template"), field(after, "spec", "template")) {
+	replaces := !reflect.DeepEqual(field(before, "spec", "template"), field(after, "spec", "template"))
+	if replaces || is < was {
+		c.loseHeldClaims(pods, nil)
+	}
+	c.losses.Confirm = c.count() > 0
+	if replaces {
 		c.loseEmptyDirs(pods, ", when the pod is replaced")
 	} else if is < was {
 		c.loseEmptyDirs(pods, ", if this pod is removed")
@@ -161,7 +219,7 @@ func (c *cluster) scaleDown(set *appsv1.StatefulSet, before, after *unstructured
 	from, to := ordinals(after, start)
 	for _, o := range c.objects {
 		if n := ordinalOf(set, o); n >= oldFrom && n < oldTo && (n < from || n >= to) {
-			c.loseClaim(o.Object.(*corev1.PersistentVolumeClaim))
+			c.loseClaim(o.Object.(*corev1.PersistentVolumeClaim), nil)
 		}
 	}
 }

@@ -65,7 +65,7 @@ export type App = Line & {
 export type Task = {
   service: Ref; text: string; writes?: { method: string; path: string; body: object }[]; until?: "started" | "ready" | "gone"; replaces?: string[];
 };
-export type Operation = { stages: Task[][] };
+export type Operation = { stages: Task[][]; losses?: Losses };
 export type Requests = { minutes: { start: number; requests: number; errors?: number }[]; unreported?: number; nodes?: string[] };
 export type Image = {
   about: Ref; repository: string; tags?: string[]; digest: string; size: number; pushed: string; usedBy?: Ref[]; releases?: Ref[];
@@ -76,7 +76,7 @@ export type UndoRequest = { label: string; path: string; body: object };
 export type ReleaseResult = {
   summary?: string; base?: string; warnings?: string[]; emptyClaims?: string[]; upToDate?: boolean; changes?: ReleaseChange[] | null;
 };
-export type Variable = { name: string; value?: string; services?: string[]; pending?: boolean; fixed?: string[] };
+export type Variable = { name: string; value?: string; services?: string[]; pending?: boolean; rolledBack?: boolean; fixed?: string[] };
 export type Variables = { variables?: Variable[] | null; unknown?: string; warnings?: string[] };
 export type Change = {
   revision: string; at: string; by?: string; about: Ref; sign: Sign; title: string; difference?: string; outcome?: Line[]; undo?: Undo;
@@ -85,7 +85,7 @@ export type Change = {
 export type Changes = List<Change> & { whole: string; more?: boolean };
 export type Differences = List<{ about: Ref; is: string; by?: string[]; text?: string }> &
   { others: Record<string, number>; since: string; note?: string };
-export type Losses = { items: string[]; objects?: Record<string, number>; unknown?: string; confirm: boolean };
+export type Losses = { items: string[]; kept?: string[]; keptFor?: string; objects?: Record<string, number>; unknown?: string; confirm: boolean };
 
 export type Outage = { name: string; for?: number; lasting?: boolean };
 export type Fate = { pod: string; why: string };
@@ -115,7 +115,7 @@ export type BackupItem = { name: string; kind: string; volume?: string; outcome:
 export type BackupReport = { backup: { name: string }; items?: BackupItem[]; omitted?: number; failed?: string; broken?: string };
 export type BackupStatus = {
   to: string; schedule: string; keep: string; next: string; state: { last?: { to: string; time: string; by: string } };
-  files?: { name: string; time: string; size: number; state?: string }[];
+  files?: { name: string; time: string; size: number; state?: string }[]; displaced?: { name: string; time: string }[];
   runs?: { running?: { name: string }; progress?: string; last?: BackupReport };
   waiting?: BackupItem[];
 };

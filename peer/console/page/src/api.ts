@@ -10,7 +10,8 @@ export const answers = "/apis/console.shoal.io/v1/";
 
 /** Refusal is an error response of the API. code is 0 if there was no response. */
 export class Refusal extends Error {
-  constructor(message: string, readonly code: number) {
+  /** namesField tells a failed validation from the refusal by a policy. It is known only for a response in JSON. */
+  constructor(message: string, readonly code: number, readonly namesField = false) {
     super(message);
   }
 }
@@ -51,12 +52,14 @@ export async function request(path: string, init: RequestInit & { headers?: Reco
   if (response.ok || response.status === 304) return response;
   const text = await response.text();
   let message = /^message: (.*(?:\n .*)*)/m.exec(text)?.[1].replace(/\s+/g, " ") ?? `The API returned status ${response.status}`;
+  let namesField = false;
   try {
-    const refusal: { message?: string; error?: string } = JSON.parse(text); // the admin API sets error
+    const refusal: { message?: string; error?: string; details?: { causes?: { field?: string }[] } } = JSON.parse(text); // the admin API sets error
+    namesField = refusal.details?.causes?.some(({ field }) => field) ?? false;
     message = refusal.message ?? refusal.error ?? message;
   } catch {} // the response is YAML
   if (response.status === 401 && used === token()) shutOut.set("Your session has expired or is not valid.");
-  throw new Refusal(message, response.status);
+  throw new Refusal(message, response.status, namesField);
 }
 
 /** shown escapes control characters in every string of a response, except in values that are sent back to the API. */

@@ -12,7 +12,7 @@ export type Write = {
   method: string; path: string; type?: string; body?: { metadata?: object; spec?: object };
   /** object is the path of the object that is written. */
   object: string;
-  /** untried skips the dry run, for an object whose namespace does not exist yet. */
+  /** untried skips the dry run, for an object whose namespace does not exist yet. The plan has validated it elsewhere. */
   untried?: boolean;
   /** over is the manifest that the body was derived from. The write is valid for no other version. */
   over?: string;
@@ -93,7 +93,11 @@ async function preview(plan: () => Promise<Plan>, tries = 0): Promise<Preview> {
 }
 
 const segments = ({ object, scales }: Write) => object.split("/").slice(scales ? -3 : -2).slice(0, 2).map(decodeURIComponent);
-const lost = (changes: Previewed[]) => changes.flatMap(({ losses }) => losses?.items ?? []);
+const lost = (changes: Previewed[]) => changes.flatMap(({ losses }) => [...(losses?.items ?? []), ...(losses?.kept ?? [])]);
+
+/** outdated ends the release API's refusal of a plan. */
+const outdated = /run the command again to see a new plan/;
+const changed = "the object has changed since the preview: this is the new diff";
 
 type Props = { title: string; verb?: string; plan: () => Promise<Plan>; close: (applied: boolean) => void };
 
@@ -115,15 +119,24 @@ export function Apply({ title, verb = "Apply", plan, close }: Props) {
       throw new Error("the list of lost data has changed since the preview: check it again");
     }
     if (transaction) {
-      const warnings = await transaction.commit!();
+      const warnings = await transaction.commit!().catch(async (error: Refusal) => {
+        if (error.code !== 409 || !outdated.test(error.message)) throw error;
+        setShown(undefined); // the old plan must not stay if the new one is refused
+        await load();
+        throw new Error(error.message.replace(outdated, "this is the new plan"));
+      });
       if (!warnings.length) return close(true);
       setShown({ writes: [], changes: [], transaction: { steps: [], warnings } });
       throw new Error("applied, with new warnings");
     }
-    for (const { write, before } of changes) {
-      if (await perform(write, false, before)) continue;
-      await load();
-      throw new Error("the object has changed since the preview: this is the new diff");
+    for (const [i, { write, before }] of changes.entries()) {
+      const failure = await perform(write, false, before).then((done) => (done ? "" : changed), messageOf);
+      if (!failure) continue;
+      // The objects are written one by one. What is written must leave the preview, also if there is no new one.
+      const applied = changes.slice(0, i).map((change) => segments(change.write).join("/"));
+      if (i > 0) setShown({ ...shown!, changes: changes.slice(i) });
+      if (failure === changed) await load();
+      throw new Error(i > 0 ? `only a part was applied, and it stays: ${plain(applied.join(", "))}. The rest was not: ${failure}` : failure);
     }
     close(true);
   };

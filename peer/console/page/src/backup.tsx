@@ -6,7 +6,7 @@ import type { BackupReport, BackupStatus } from "./answers";
 import { Confirm, Dialog, ManualLink, Mark } from "./parts";
 import { useRights } from "./rights";
 import { route } from "./route";
-import { count, plain } from "./words";
+import { count, date, plain } from "./words";
 import { useWork, WorkStatus } from "./work";
 
 /** idleLimit is how long the cluster may neither work on a backup nor respond. It covers an election, or the restart of a peer. */
@@ -25,9 +25,23 @@ async function awaitVolumes(name: string, signal: AbortSignal, report: (progress
   throw new Error("no peer stores the volumes and images: see `peer status`");
 }
 
-/** listed returns the names of the backups, or nothing if the location cannot be listed. */
+/** listed returns the status with the backups, or nothing if the location cannot be listed. */
 const listed = (signal: AbortSignal) => readAdmin<BackupStatus>("backups", AbortSignal.any([signal, AbortSignal.timeout(20_000)]))
-  .then(({ files = [] }) => files.map(({ name }) => name), () => undefined);
+  .catch(() => undefined);
+
+const namesOf = (files: BackupStatus["displaced"] = []) => files.map(({ name }) => name);
+
+/** Displaced names the backups that the retention removes after the next one. */
+function Displaced({ listing }: { listing?: BackupStatus }) {
+  if (!listing) return <p class="strip">The location cannot be listed, so it is not known which backups the retention will delete.</p>;
+  if (!listing.displaced) return <p>No backup will be deleted.</p>;
+  return (
+    <div class="strip danger">
+      <strong>The retention will delete {count(listing.displaced.length, "backup")}</strong>
+      <ul class="losses">{listing.displaced.map(({ name, time }) => <li>{date(time)}: {plain(name)}</li>)}</ul>
+    </div>
+  );
+}
 
 export const BackupsOff = () => (
   <>
@@ -41,17 +55,27 @@ function Backup({ claims, close }: { claims: string[]; close: () => void }) {
   const [settings, setSettings] = useState<BackupStatus | null>();
   const [progress, setProgress] = useState("");
   const [result, setResult] = useState<{ report: BackupReport; deleted: string[] }>();
-  useEffect(() => void attempt(async () => setSettings((await backupStatus(signal)) ?? null)), []);
+  const [listing, setListing] = useState<BackupStatus>();
+  const load = async () => {
+    const status = await backupStatus(signal);
+    if (status) setListing(await listed(signal));
+    setSettings(status ?? null);
+  };
+  useEffect(() => void attempt(load), []);
   const run = async () => {
-    setProgress("Storing the cluster's objects…");
     const before = await listed(signal);
+    if (namesOf(before?.displaced).some((one) => !namesOf(listing?.displaced).includes(one))) {
+      setListing(before);
+      throw new Error("the backups that will be deleted have changed since the preview: check them again");
+    }
+    setProgress("Storing the cluster's objects…");
     let name = "";
     await callAdmin("backups", {}, signal, (line) => (name = line.split(",")[0]));
     const storing = (what: string) => setProgress(`Storing ${plain(what)}… The backup goes on if you close this dialog.`);
     storing("the volumes and images");
     const report = await awaitVolumes(name, signal, storing);
     const after = await listed(signal);
-    setResult({ report, deleted: (after && before?.filter((one) => !after.includes(one))) ?? [] });
+    setResult({ report, deleted: after ? namesOf(before?.files).filter((one) => !namesOf(after.files).includes(one)) : [] });
     const lacking = report.items?.filter(({ outcome }) => outcome === "failed").map((item) => item.name) ?? [];
     const reason = report.failed || report.broken || (lacking.length > 0 && `it lacks ${lacking.join(", ")}`);
     if (reason) throw new Error(`the backup is incomplete: ${reason}`);
@@ -67,8 +91,9 @@ function Backup({ claims, close }: { claims: string[]; close: () => void }) {
           <p>This backs up the whole cluster: its objects, volumes and images. Pods with local volumes pause for a moment.</p>
           <dl class="facts">
             <dt>Location</dt><dd>{plain(settings.to)}</dd>
-            <dt>Retention</dt><dd>{plain(settings.keep)}. Other backups are then deleted.</dd>
+            <dt>Retention</dt><dd>{plain(settings.keep)}</dd>
           </dl>
+          <Displaced listing={listing} />
         </>
       )}
       {result && (
@@ -82,7 +107,7 @@ function Backup({ claims, close }: { claims: string[]; close: () => void }) {
         </ul>
       )}
       {Boolean(result?.deleted.length) && <p>The retention has deleted {count(result!.deleted.length, "backup")}: {result!.deleted.join(", ")}.</p>}
-      <Confirm verb={settings && !result && !busy ? "Back up" : ""} act={() => attempt(run)} cancel={close} />
+      <Confirm verb={settings && !result && !busy ? "Back up" : ""} danger={listing?.displaced} act={() => attempt(run)} cancel={close} />
     </Dialog>
   );
 }

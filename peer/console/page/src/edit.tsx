@@ -2,7 +2,7 @@
 
 import { useEffect, useState } from "preact/hooks";
 import type { Example, List } from "./answers";
-import { answers, type Asked, poll, request, useAnswer } from "./api";
+import { answers, type Asked, poll, type Refusal, request, useAnswer } from "./api";
 import { Apply, type Plan, readYAML, type Write } from "./apply";
 import { authored, compare, merge, written } from "./lines";
 import { Examples } from "./now";
@@ -83,6 +83,15 @@ export function Edit({ path }: { path: string }) {
   return <Editor id={path} text={asked.answer} plan={(draft) => planEdit(path, draft)} reload={read} />;
 }
 
+/** validate checks an object for a new namespace by a dry run in the namespace default, whose objects, policies and quotas do not count. */
+async function validate(collection: string, object: Manifest) {
+  const body = JSON.stringify({ ...object, metadata: { ...object.metadata, namespace: "default" } });
+  const init = { method: "POST", headers: { "Content-Type": "application/json" }, body };
+  await request(`${collection}?dryRun=All&fieldValidation=Strict`, init).catch((error: Refusal) => {
+    if (error.code === 0 || error.code === 400 || error.code >= 500 || (error.code === 422 && error.namesField)) throw error;
+  });
+}
+
 /** planCreate is a server-side apply of each object of a text. Objects without a namespace go to the given one. */
 async function planCreate(text: string, namespace: string): Promise<Plan> {
   const objects = await parse(text);
@@ -96,6 +105,7 @@ async function planCreate(text: string, namespace: string): Promise<Plan> {
     const path = `${group}${within && `/namespaces/${encodeURIComponent(within)}`}/${resource.name}/${encodeURIComponent(body.metadata.name)}`;
     const included = objects.some((o) => o.kind === "Namespace" && o.metadata.name === within);
     const untried = included && (await readYAML(`/api/v1/namespaces/${encodeURIComponent(within)}`).then(() => false, () => true));
+    if (untried) await validate(`${group}/namespaces/default/${resource.name}`, body);
     writes.push({ method: "PATCH", path, object: path, type: "application/apply-patch+yaml", body, untried });
   }
   return { writes };

@@ -3,7 +3,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { App, AppService, Operation, Task, Verb } from "./answers";
 import { answers, type Refusal, request, withQuery } from "./api";
-import { capital, Confirm, Dialog, Mark } from "./parts";
+import { capital, Confirm, Dialog, LossList, Mark } from "./parts";
 import { messageOf, plain } from "./words";
 
 const [pause, timeLimit] = [500, 600_000];
@@ -65,7 +65,7 @@ async function execute(app: App, { stages }: Operation, signal: AbortSignal, rep
   }
 }
 
-const outline = ({ stages }: Operation) => JSON.stringify(stages.map((tasks) => tasks.map(({ text }) => text)));
+const outline = ({ stages, losses }: Operation) => JSON.stringify([stages.map((tasks) => tasks.map(({ text }) => text)), losses]);
 
 /** Operate previews an order, and executes it on request. It stays open to show the result. */
 export function Operate({ app, order, close }: { app: App; order: Order; close: () => void }) {
@@ -93,6 +93,7 @@ export function Operate({ app, order, close }: { app: App; order: Order; close: 
   };
   const tasks = operation?.stages.flat() ?? [];
   const pending = tasks.some((task) => task.writes);
+  const losses = operation?.losses?.confirm ? operation.losses : undefined;
   const status = {
     preview: !operation ? "Working…" : pending ? "Preview: nothing has changed yet." : "There is nothing to do.",
     running: "Working… If you close this dialog, the steps that have not begun are not run.", ended: "Done.",
@@ -101,7 +102,7 @@ export function Operate({ app, order, close }: { app: App; order: Order; close: 
   return (
     <Dialog title={`${labels[order.verb]} ${order.service ?? `all services of ${app.name || app.namespace}`}`} close={close}>
       <p role="status" class={problem ? "strip" : "soft"}>{problem || status[phase]}</p>
-      {pending && <p>{effects[order.verb]}</p>}
+      {losses ? <LossList losses={losses} /> : pending && <p>{effects[order.verb]}</p>}
       <ol class="tasks">
         {tasks.map((task) => {
           const awaited = progress.get(task);
@@ -110,7 +111,10 @@ export function Operate({ app, order, close }: { app: App; order: Order; close: 
           return <li><Mark sign={sign} label={label} /> {plain(task.text)}{awaited && <span class="soft">: {awaited}</span>}</li>;
         })}
       </ol>
-      <Confirm verb={pending && phase === "preview" ? labels[order.verb] : ""} danger={order.verb === "stop"} act={act} cancel={close} />
+      <Confirm
+        name={losses && phase === "preview" ? order.service ?? app.namespace : undefined}
+        verb={pending && phase === "preview" ? labels[order.verb] : ""} danger={order.verb === "stop"} act={act} cancel={close}
+      />
     </Dialog>
   );
 }

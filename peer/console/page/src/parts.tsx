@@ -118,7 +118,7 @@ export const ManualLink = ({ section }: { section?: string }) =>
   section ? <a class="more" href={`manual/${section}`} target="_blank">Read in the manual</a> : null;
 
 /** LossList shows the data that an action destroys. */
-export function LossList({ losses: { items, objects, unknown } }: { losses: Omit<Losses, "confirm"> }) {
+export function LossList({ losses: { items, kept, keptFor, objects, unknown } }: { losses: Omit<Losses, "confirm"> }) {
   const others = Object.entries(objects ?? {}).map(([kind, n]) => `${n} ${kind}`).join(", ");
   return (
     <>
@@ -129,6 +129,13 @@ export function LossList({ losses: { items, objects, unknown } }: { losses: Omit
             {items.map((loss) => <li>{plain(loss)}</li>)}
             {unknown && <li>The list may be incomplete: {plain(unknown)}.</li>}
           </ul>
+        </div>
+      )}
+      {kept && (
+        <div class="strip">
+          <strong>This data is kept for {keptFor}, and then lost</strong>
+          <ul class="losses">{kept.map((loss) => <li>{plain(loss)}</li>)}</ul>
+          <p>Until then, an undo of the deletion restores it. A full disk can end that time early.</p>
         </div>
       )}
       {others && <p>Also deleted: {plain(others)}.</p>}

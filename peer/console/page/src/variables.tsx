@@ -42,13 +42,22 @@ function Value({ path, name }: { path: string; name: string }) {
   );
 }
 
-/** SetVariable takes the value as it is: it may have several lines, and nothing in it is expanded. Without a name it adds a variable. */
-function SetVariable({ path, name: given, close }: { path: string; name: string; close: (result?: ReleaseResult) => void }) {
+type DialogProps = { path: string; name: string; close: (result?: ReleaseResult) => void };
+
+/** withoutEnter drops the line ends after a value of one line. A value of several lines, such as a private key, keeps its own. */
+const withoutEnter = (value: string) => /^([^\n]*)\n+$/.exec(value)?.[1] ?? value;
+
+/** SetVariable expands nothing in the value, which may have several lines. Without a name it adds a variable that is not among the stored. */
+function SetVariable({ path, name: given, stored, close }: DialogProps & { stored: string[] }) {
   const { busy, problem, attempt } = useWork();
   const [name, setName] = useState(given);
   const [value, setValue] = useState("");
   const [previewing, setPreviewing] = useState(false);
-  const set = { [name.trim()]: value };
+  const [emptyIsMeant, setEmptyIsMeant] = useState(false);
+  const set = { [name.trim()]: withoutEnter(value) };
+  const empty = !withoutEnter(value);
+  const taken = !given && stored.includes(name.trim()) ? `${name.trim()} is stored already: use Change to replace its value.` : "";
+  const blocked = Boolean(busy || !name.trim() || taken || (empty && !emptyIsMeant));
   const store = async () => close(await postRelease(path, { variables: { set } }));
   if (previewing) {
     const closed = (applied: boolean) => (applied ? close({ summary: `Applied the new value of ${name}.` }) : setPreviewing(false));
@@ -56,7 +65,7 @@ function SetVariable({ path, name: given, close }: { path: string; name: string;
   }
   return (
     <Dialog title={given ? `Change ${given}` : "Add a variable"} close={() => close()}>
-      <WorkStatus problem={problem} text="Preview the deployment, or only store the value for the next one." />
+      <WorkStatus problem={taken || problem} text="Preview the deployment, or only store the value for the next one." />
       {!given && (
         <label class="field">
           Name <input autocomplete="off" spellcheck={false} value={name} onInput={(e) => setName(e.currentTarget.value)} />
@@ -66,14 +75,20 @@ function SetVariable({ path, name: given, close }: { path: string; name: string;
         New value, without quotes
         <textarea rows={3} autocomplete="off" spellcheck={false} value={value} onInput={(e) => setValue(e.currentTarget.value)} />
       </label>
-      <Confirm verb="Preview" busy={busy || !name.trim()} act={() => setPreviewing(true)} cancel={() => close()}>
-        <button type="button" disabled={busy || !name.trim()} onClick={() => attempt(store)}>Store only</button>
+      {empty && (
+        <label>
+          <input type="checkbox" checked={emptyIsMeant} onChange={(e) => setEmptyIsMeant(e.currentTarget.checked)} />{" "}
+          Use an empty value{given && ". The stored one will be lost"}
+        </label>
+      )}
+      <Confirm verb="Preview" busy={blocked} act={() => setPreviewing(true)} cancel={() => close()}>
+        <button type="button" disabled={blocked} onClick={() => attempt(store)}>Store only</button>
       </Confirm>
     </Dialog>
   );
 }
 
-function RemoveVariable({ path, name, close }: { path: string; name: string; close: (result?: ReleaseResult) => void }) {
+function RemoveVariable({ path, name, close }: DialogProps) {
   const { busy, problem, attempt } = useWork();
   const remove = async () => close(await postRelease(path, { variables: { unset: [name] } }));
   return (
@@ -84,11 +99,23 @@ function RemoveVariable({ path, name, close }: { path: string; name: string; clo
   );
 }
 
-function State({ variable: { pending, fixed, services } }: { variable: Variable }) {
+function ResetVariable({ path, name, close }: DialogProps) {
+  const { busy, problem, attempt } = useWork();
+  const reset = async () => close(await postRelease(path, { variables: { reset: [name] } }));
+  return (
+    <Dialog title={`Reset ${name}`} close={() => close()}>
+      <WorkStatus problem={problem} text="The stored value will be lost, and the deployed one takes its place. No service restarts." />
+      <Confirm name={name} verb="Reset" busy={busy} act={() => attempt(reset)} cancel={() => close()} />
+    </Dialog>
+  );
+}
+
+function State({ variable: { pending, rolledBack, fixed, services } }: { variable: Variable }) {
   if (!pending && !fixed && !services) return <Badge sign="done" word="Stored" />;
   return (
     <>
       {pending ? <Badge sign="waits" word="Not deployed" /> : <Badge sign="well" word="Deployed" />}
+      {rolledBack && <p class="soft small">This value was rolled back. Change it, or reset it to the deployed one.</p>}
       {fixed && <p class="soft small">Only <code>peer up</code> deploys a change, because of {fixed.join(", ")}.</p>}
     </>
   );
@@ -96,14 +123,14 @@ function State({ variable: { pending, fixed, services } }: { variable: Variable 
 
 export function Variables({ app, stale }: { app: App; stale: boolean }) {
   const path = `/apis/release.shoal.io/v1/namespaces/${encodeURIComponent(app.namespace)}/releases/${encodeURIComponent(app.name)}`;
-  const [dialog, setDialog] = useState<{ verb: "set" | "remove" | "apply"; name: string }>();
+  const [dialog, setDialog] = useState<{ verb: "set" | "reset" | "remove" | "apply"; name: string }>();
   const [{ result, writes }, setLast] = useState<{ result?: ReleaseResult; writes: number }>({ writes: 0 });
   // The fragment loads the list again after a write.
   const asked = useJSON<Listing>(`${path}?variables=true#${writes}`, 5000, { same: path });
   if (!asked.answer) return <section><Missing asked={asked} /></section>;
   const { unknown, warnings = [] } = asked.answer;
   const variables = asked.answer.variables ?? [];
-  const pending = variables.filter((v) => v.pending).length;
+  const pending = variables.filter((v) => v.pending && !v.rolledBack).length;
   const close = (written?: ReleaseResult) => {
     setDialog(undefined);
     if (written) setLast({ result: written, writes: writes + 1 });
@@ -141,6 +168,9 @@ export function Variables({ app, stale }: { app: App; stale: boolean }) {
               <td>
                 <div class="row">
                   <button aria-label={`Change ${v.name}`} onClick={() => setDialog({ verb: "set", name: v.name })}>Change…</button>
+                  {v.pending && (
+                    <button aria-label={`Reset ${v.name}`} onClick={() => setDialog({ verb: "reset", name: v.name })}>Reset…</button>
+                  )}
                   <button aria-label={`Remove ${v.name}`} onClick={() => setDialog({ verb: "remove", name: v.name })}>Remove…</button>
                 </div>
               </td>
@@ -148,7 +178,8 @@ export function Variables({ app, stale }: { app: App; stale: boolean }) {
           </tr>
         ))}
       </Table>
-      {dialog?.verb === "set" && <SetVariable path={path} name={dialog.name} close={close} />}
+      {dialog?.verb === "set" && <SetVariable path={path} name={dialog.name} stored={variables.map((v) => v.name)} close={close} />}
+      {dialog?.verb === "reset" && <ResetVariable path={path} name={dialog.name} close={close} />}
       {dialog?.verb === "remove" && <RemoveVariable path={path} name={dialog.name} close={close} />}
       {dialog?.verb === "apply" && (
         <Apply
