@@ -10,6 +10,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"shoal/peer/wire/releaseapi"
 )
 
 // variablesOf returns what the Deployment of a service gives its containers.
@@ -31,6 +33,13 @@ func (l *lifecycle) checkPassword() {
 			l.t.Errorf("%s has the password %q, want %q", s.name, variables["PASSWORD"], l.password)
 		}
 	}
+}
+
+// readPassword follows an undo, which reverts the stored password too.
+func (l *lifecycle) readPassword() {
+	secret, err := l.api().CoreV1().Secrets(lifecycleApp).Get(l.t.Context(), releaseapi.VariablesSecret(lifecycleApp), metav1.GetOptions{})
+	must(l.t, err)
+	l.password = string(secret.Data["PASSWORD"])
 }
 
 func (l *lifecycle) refuses(line string, texts ...string) {

@@ -219,6 +219,9 @@ func (l *lifecycle) command(line, killAt string) (output string, succeeded bool)
 	err := command.Wait()
 	output = out.text.String()
 	l.note("peer %s", line)
+	if strings.Contains(output, "Also revert the stored PASSWORD") {
+		l.readPassword()
+	}
 	if lines := strings.Split(strings.TrimSpace(output), "\n"); err != nil {
 		l.note("#   %v: %s", err, lines[len(lines)-1])
 	}

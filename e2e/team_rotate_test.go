@@ -60,14 +60,18 @@ func passwordRotates(t *testing.T, s *team) {
 	}
 	wants(t, owner.does(t, "peer up --yes"), "No changes")
 
-	dana.fails(t, set+"PASSWORD=refused", "rolling back to revision 2", "stay stored")
+	dana.fails(t, set+"PASSWORD=refused", "rolling back to revision 2", "also reverted the stored PASSWORD")
 	reads("second")
+	wants(t, dana.does(t, "peer env list -p ledger --values"), "second")
+	dana.does(t, "peer env set -p ledger PASSWORD=pending")
 	wants(t, dana.does(t, "peer restart -p ledger web"), "keep their deployed values of PASSWORD")
 	dana.does(t, set+"PASSWORD=third")
 	reads("third")
 	wants(t, owner.does(t, "peer up --yes"), "No changes")
 	dana.does(t, "peer undo -n ledger --yes")
 	reads("second")
+	wants(t, dana.does(t, "peer env list -p ledger --values"), "second")
+	dana.does(t, "peer env set -p ledger PASSWORD=pending")
 	wants(t, owner.does(t, "peer restart web"), "keep their deployed values of DATABASE")
 	owner.does(t, "peer down --yes --volumes")
 }

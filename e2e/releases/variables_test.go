@@ -90,11 +90,14 @@ func TestVariableDeployment(t *testing.T) {
 	a.run(envSet(env, false, "PASSWORD=typo"), true, "`peer env set --deploy`")
 	a.run(&undo.Command{Consent: stdio.Consent{Yes: true}, Flags: project.Flags}, true, "does not revert your last change of the stored variables")
 	a.wantEnvironment(map[string]string{"URL": "db://shop:t$o@db"})
-	a.run(envSet(env, false, "PASSWORD=three", "IMAGE=later"), true)
+	a.wantStored("PASSWORD", "typo")
+	a.wantStored("shoal.secret.key", "k\n")
+	a.run(envSet(env, false, "PASSWORD=three", "shoal.secret.key=new", "IMAGE=later"), true)
 	a.run(envSet(env, true), true, "Deploy the stored PASSWORD, shoal.secret.key", "IMAGE keeps its deployed value", "Revision 6")
 	a.wantEnvironment(map[string]string{"URL": "db://shop:three@db"})
 	list := apitest.Must(a.Variables(t.Context(), a.namespace))(t)
-	const want = "[{IMAGE <nil> [] true [services.web.image]} {PASSWORD <nil> [db migrate web] false []} {shoal.secret.key <nil> [web] false []}]"
+	const want = "[{IMAGE <nil> [] true false [services.web.image]} {PASSWORD <nil> [db migrate web] false false []} " +
+		"{shoal.secret.key <nil> [web] false false []}]"
 	if got := fmt.Sprint(list.Variables); got != want {
 		t.Errorf("the variables are %s, want %s", got, want)
 	}

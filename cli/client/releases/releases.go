@@ -75,7 +75,7 @@ func (c *Client) Plan(ctx context.Context, name string, request releaseapi.Reque
 }
 
 // Commit commits the request that the plan was made for. If the connection is lost, Commit repeats the request, which is applied at most once.
-// Errors: as for Plan; a conflict (apierrors.IsConflict) if another revision was committed since the plan; ErrUnknownOutcome.
+// Errors: as for Plan; a conflict (apierrors.IsConflict) if the plan is outdated; ErrUnknownOutcome.
 func (c *Client) Commit(ctx context.Context, name string, request releaseapi.Request, plan *releaseapi.Result) (*releaseapi.Result, error) {
 	request.Base, request.ID = plan.Base, rand.Text()
 	return c.commit(ctx, request, releaseapi.Releases, name)

@@ -19,6 +19,7 @@ import (
 	"shoal/internal/textfile"
 	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
+	"shoal/peer/wire/releaseapi"
 )
 
 // EnvCommands is `peer env`.
@@ -27,6 +28,7 @@ type EnvCommands struct {
 	Import EnvImportCommand `cmd:"" help:"Store the variables of an env file, or the file of a secret."`
 	Set    EnvSetCommand    `cmd:"" help:"Store variables, and with --deploy apply them."`
 	Unset  EnvUnsetCommand  `cmd:"" help:"Remove stored variables."`
+	Reset  EnvResetCommand  `cmd:"" help:"Give stored variables their deployed values back."`
 }
 
 // Help returns the details of the help.
@@ -96,7 +98,7 @@ func (c *EnvListCommand) Run(ctx context.Context, source *connect.Source, std st
 type EnvSetCommand struct {
 	EnvFlags
 	Variables []string      `arg:"" optional:"" name:"variable" help:"NAME=VALUE, or one NAME whose value is piped in or asked for."`
-	Deploy    bool          `help:"Apply all stored variables now, with the deployed images and files. A failure is rolled back."`
+	Deploy    bool          `help:"Apply the stored variables now, with the deployed images and files. A failure is rolled back."`
 	Timeout   time.Duration `default:"10m" help:"With --deploy: how long the workloads have to become ready."`
 	stdio.Consent
 }
@@ -208,4 +210,40 @@ func (c *EnvUnsetCommand) Run(ctx context.Context, source *connect.Source, std s
 		}
 		return nil
 	})
+}
+
+// EnvResetCommand is `peer env reset`.
+type EnvResetCommand struct {
+	EnvFlags
+	Names []string `arg:"" name:"name" help:"The variables whose stored values are discarded."`
+}
+
+// Help returns the details of the help.
+func (*EnvResetCommand) Help() string { return "\tpeer env reset DB_PASSWORD" }
+
+// Destroys makes an empty flag an error.
+func (*EnvResetCommand) Destroys() bool { return true }
+
+// Run has the cluster reset the variables: only it can tell the deployed values.
+func (c *EnvResetCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
+	if slices.ContainsFunc(c.Names, func(name string) bool { return name == "" || strings.Contains(name, "=") }) {
+		return errors.New("write only the names of the variables; nothing was changed")
+	}
+	s, err := c.open(ctx, source)
+	if err != nil {
+		return err
+	}
+	if s.stage == load.Preview {
+		return errors.New("each preview has deployed values of its own: use `peer env set`; nothing was changed")
+	}
+	if err := s.checkOrigin(ctx, std); err != nil {
+		return err
+	}
+	request := releaseapi.Request{Variables: &releaseapi.VariablesRequest{Reset: c.Names}}
+	result, err := s.releases.Commit(ctx, s.release, request, &releaseapi.Result{})
+	if err != nil {
+		return s.stage.InError(err)
+	}
+	_, err = fmt.Fprintln(std.Out, stdio.Plain(result.Summary))
+	return err
 }

@@ -59,7 +59,7 @@ func (s *variableStore) deploy(ctx context.Context, std stdio.Streams, values ma
 	release, err := s.releases.Wait(ctx, committed.Release, releases.PrintProgress(std.Out))
 	switch {
 	case errors.As(err, new(*releases.FailedError)):
-		return s.stage.InError(fmt.Errorf("%w\nthe new values stay stored, and the next deployment uses them: correct them with `peer env set`", err))
+		return s.stage.InError(err)
 	case err == nil && !committed.UpToDate:
 		releases.PrintGood(std.Out, release)
 	}

@@ -51,3 +51,7 @@ var ReplicaClaims = declare(Feature{
 // KeptByDefault has the defaults that keep data after a mistake. Each peer applies its own defaults, so nothing checks the level.
 var KeptByDefault = declare(Feature{Name: "the defaults of keep-deleted and backup-retention", Needs: V08, Page: "settings.md",
 	Otherwise: "an older peer may delete volumes and backups as before, unless `peer set` has stored both settings"})
+
+// ExactPlans covers the peer that serves a request, and the leader that rolls a release back.
+var ExactPlans = declare(Feature{Name: "exact plans, and undo of stored variables", Needs: V08, Page: "releases.md",
+	Otherwise: "an older peer checks a plan only against the latest revision, and its undo and rollback leave the stored variables"})

@@ -3,7 +3,9 @@ package release
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -21,8 +23,6 @@ import (
 const (
 	maxTimeout = 24 * time.Hour
 	maxID      = 128
-	// noBase is the base of a release without records.
-	noBase = "none"
 )
 
 // draft is a revision that a user asks for.
@@ -38,8 +38,12 @@ type draft struct {
 	commit    *releaseapi.GitCommit
 	// abandoned are the unfinished Jobs that the draft drops or changes. They stop in the commit, and not beside their successors.
 	abandoned []releaseapi.Ref
-	// storeVariables is set if the draft only deploys variables. Its writes are part of the transaction.
+	// storeVariables is set if the draft deploys or reverts stored variables. Its writes are part of the transaction.
 	storeVariables func(context.Context) error
+	// variablesVersion is the resource version of the stored variables, if the draft was made from them.
+	variablesVersion string
+	// replanned is set once a dry run of the commit has shown nothing that the plan did not.
+	replanned bool
 }
 
 // release plans or commits a revision.
@@ -95,13 +99,6 @@ func repeated(all map[string]record.History, id string) *releaseapi.Result {
 	return nil
 }
 
-func baseOf(h record.History) string {
-	if head := h.Head(); head != nil {
-		return string(head.Pointer().UID)
-	}
-	return noBase
-}
-
 // attempt plans or commits a draft on top of the records as they were read.
 func (s *session) attempt(ctx context.Context, d *draft, all map[string]record.History, dryRun bool) (*releaseapi.Result, error) {
 	h := all[d.name]
@@ -111,13 +108,13 @@ func (s *session) attempt(ctx context.Context, d *draft, all map[string]record.H
 		return nil, apierrors.NewNotFound(releases, d.name)
 	case len(d.ID) > maxID:
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("an ID may have %d bytes", maxID))
-	case dryRun || d.Base == baseOf(h):
+	case dryRun:
 	case d.Base == "":
 		return nil, apierrors.NewBadRequest("a commit needs the base that a dry run returns")
-	case head == nil:
-		return nil, fmt.Errorf("the records of release %s were deleted since the plan; %w", d.name, errOutdated)
 	default:
-		return nil, fmt.Errorf("%s committed revision %d of release %s since the plan; %w", head.Sender.Username, head.Revision, d.name, errOutdated)
+		if err := d.checkBase(h); err != nil {
+			return nil, err
+		}
 	}
 	if err := s.checkJobs(ctx, d, head, dryRun); err != nil {
 		return nil, err
@@ -129,23 +126,43 @@ func (s *session) attempt(ctx context.Context, d *draft, all map[string]record.H
 	if err != nil {
 		return nil, err
 	}
-	// What is written outside the transaction cannot be taken back, so all else is checked first.
-	if dryRun || len(cluster.writes) > 0 || len(cluster.problems)+len(d.problems) > 0 {
+	if dryRun {
 		result, _, err := s.collect(ctx, d, all, cluster, true)
-		if dryRun && err == nil {
-			err = s.checkSpace(ctx, d)
-			s.describePlan(ctx, result.Changes, h, d.Objects)
-		}
-		if dryRun || err != nil {
-			return result, err
-		}
-		if err := s.applyCluster(ctx, cluster, d); err != nil {
+		if err != nil {
 			return nil, err
 		}
+		result.Base = d.planBase(h, result.Changes)
+		err = s.checkSpace(ctx, d)
+		s.describePlan(ctx, result.Changes, h, d.Objects)
+		return result, err
 	}
+	// What is written outside the transaction cannot be taken back, so all else is checked first.
+	if len(cluster.writes)+len(cluster.problems)+len(d.problems) == 0 {
+		if result, err := s.commit(ctx, d, all, cluster); !errors.Is(err, errUnplanned) {
+			return result, err
+		}
+		// A webhook may treat a dry run differently, so only another dry run tells whether the plan is outdated.
+	}
+	result, _, err := s.collect(ctx, d, all, cluster, true)
+	if err == nil && !d.replanned {
+		err = d.checkPlanned(result.Changes)
+	}
+	if err == nil {
+		d.replanned = true
+		err = s.applyCluster(ctx, cluster, d)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.commit(ctx, d, all, cluster)
+}
+
+// commit writes a draft and its record in one transaction.
+func (s *session) commit(ctx context.Context, d *draft, all map[string]record.History, cluster clusterPlan) (*releaseapi.Result, error) {
+	h := all[d.name]
 	var result *releaseapi.Result
 	var next *record.Record
-	err = s.API.Transact(ctx, s.user.GetName(), func(ctx context.Context) (err error) {
+	err := s.API.Transact(ctx, s.user.GetName(), func(ctx context.Context) (err error) {
 		if d.storeVariables != nil {
 			if err := d.storeVariables(ctx); err != nil {
 				return err
@@ -154,7 +171,10 @@ func (s *session) attempt(ctx context.Context, d *draft, all map[string]record.H
 		if result, next, err = s.collect(ctx, d, all, clusterPlan{changes: cluster.changes}, false); err != nil || next == nil {
 			return err
 		}
-		if err := s.supersede(ctx, head, next); err != nil {
+		if err := d.checkPlanned(result.Changes); err != nil && !d.replanned {
+			return err
+		}
+		if err := s.supersede(ctx, h.Head(), next); err != nil {
 			return err
 		}
 		return s.createRecord(ctx, next) // last: `peer undo` recognizes a release by its last write
@@ -282,6 +302,9 @@ func (s *session) newRecord(d *draft, h record.History, status record.Status) (*
 			spec.Sender.Extra = map[string]authenticationv1.ExtraValue{}
 		}
 		spec.Sender.Extra[key] = values
+	}
+	if d.Variables != nil {
+		spec.Variables = slices.Sorted(maps.Keys(d.Variables.Set))
 	}
 	if d.TimeoutSeconds > 0 {
 		spec.Timeout = time.Duration(d.TimeoutSeconds) * time.Second

@@ -42,6 +42,9 @@ func (f *follower) rollBack(ctx context.Context, r record.Record) error {
 		if r.Inventory, err = w.revert(ctx, objects, good.Objects, r.Spec); err != nil {
 			return err
 		}
+		if err := s.rollBackVariables(ctx, &r, good); err != nil {
+			return err
+		}
 		r.Reverted, r.Warnings = true, s.warnings
 		return f.updateRecord(ctx, &r)
 	})

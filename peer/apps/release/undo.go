@@ -6,6 +6,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -210,11 +211,17 @@ func (s *session) undoRelease(ctx context.Context, request releaseapi.UndoReques
 	}
 	d := &draft{name: name, Set: manifest.Set{Objects: objects}, reverting: true, origin: good.Origin, commit: good.Commit}
 	d.Request = releaseapi.Request{Base: request.Base, ID: request.ID}
-	s.warnOfKeptVariables(ctx, name)
+	reverted, err := s.undoVariables(ctx, d, all[name].Current(), good, dryRun)
+	if err != nil {
+		return nil, err
+	}
 	result, err := s.attempt(ctx, d, all, dryRun)
 	if err == nil {
 		result.Summary = fmt.Sprintf("Return release %s from revision %d (%s, by %s) to revision %d. ",
 			name, head.Revision, head.State, head.Sender.Username, good.Revision)
+		if len(reverted) > 0 {
+			result.Summary += fmt.Sprintf("Also revert the stored %s. ", strings.Join(reverted, ", "))
+		}
 		if slices.ContainsFunc(objects, func(o manifest.Object) bool { return len(delivery.Uses(delivery.PodOf(o.Unstructured))) > 0 }) {
 			result.Summary += "Its local files are delivered again; what the services wrote stays."
 		} else {

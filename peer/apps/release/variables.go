@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 	"strings"
 
@@ -18,7 +17,6 @@ import (
 	"shoal/internal/rules/composepod"
 	"shoal/internal/warning"
 	"shoal/peer/apps/release/variables"
-	"shoal/peer/state/history"
 	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
 	"shoal/peer/wire/releaseapi/record"
@@ -71,8 +69,10 @@ func (s *session) writeSecret(ctx context.Context, read *corev1.Secret, data map
 	return err
 }
 
-// planVariables compares stored variables with the applied revision. Its error says what the user can do instead.
-func planVariables(h record.History, release string, usages *corev1.Secret, stored variables.Stored) (*variables.Plan, error) {
+// planVariables compares stored variables with the applied revision. set are those that the request sets. The error says what the user can
+// do instead.
+func planVariables(h record.History, release string, usages *corev1.Secret, stored variables.Stored,
+	set map[string]string) (*variables.Plan, error) {
 	current := h.Current()
 	if current == nil {
 		return nil, fmt.Errorf("release %s is not deployed: store the variables, and run `peer up`", release)
@@ -85,11 +85,13 @@ func planVariables(h record.History, release string, usages *corev1.Secret, stor
 	if err != nil {
 		return nil, err
 	}
-	plan, err := variables.ReadRecord(usages.Data).Plan(objects, stored)
+	uses := variables.ReadRecord(usages.Data)
+	plan, err := uses.Plan(objects, stored)
 	if err != nil {
 		return nil, fmt.Errorf("release %s needs its Compose files: %w; store the variables, and run `peer up --no-build` in a checkout of %s",
 			release, err, describeCommit(current))
 	}
+	markRolledBack(plan, h, uses, stored, set)
 	return plan, nil
 }
 
@@ -120,7 +122,7 @@ func (s *session) listVariables(ctx context.Context, release, withValue string) 
 		return nil, err
 	}
 	stored, list := variables.Read(read.stored.Data), &releaseapi.Variables{Variables: []releaseapi.Variable{}}
-	plan, err := planVariables(all[release], release, read.usages, stored)
+	plan, err := planVariables(all[release], release, read.usages, stored, nil)
 	if err != nil {
 		list.Unknown = err.Error()
 	} else {
@@ -145,6 +147,8 @@ func (s *session) changeVariables(ctx context.Context, release string, request r
 	switch {
 	case len(request.Manifests)+len(request.Untouched)+len(request.NoRollbackFor) > 0 || request.Remove || request.RemoveClaims:
 		return nil, apierrors.NewBadRequest("a request with variables names no objects, and removes none")
+	case len(edit.Reset) > 0 && (edit.Deploy || len(edit.Set)+len(edit.Unset) > 0):
+		return nil, apierrors.NewBadRequest("a request that resets variables does nothing else")
 	case edit.Deploy && len(edit.Unset) > 0:
 		return nil, refuse("only `peer up` deploys the removal of a variable, because an env file may have another value for it")
 	}
@@ -169,8 +173,12 @@ func (s *session) changeVariables(ctx context.Context, release string, request r
 		for _, name := range edit.Unset {
 			stored.Unset(name)
 		}
-		plan, err := planVariables(all[release], release, read.usages, stored)
+		plan, err := planVariables(all[release], release, read.usages, stored, edit.Set)
 		switch {
+		case len(edit.Reset) > 0 && err == nil:
+			return s.resetVariables(ctx, plan, read, edit.Reset, dryRun)
+		case len(edit.Reset) > 0:
+			return nil, refuse("%v; nothing was changed", err)
 		case !edit.Deploy:
 			if err == nil {
 				outdated = append(outdated, variableWarnings(plan)...)
@@ -186,6 +194,22 @@ func (s *session) changeVariables(ctx context.Context, release string, request r
 		}
 		return s.deployVariables(ctx, &draft{name: release, Request: request}, all, plan, read, stored, dryRun)
 	})
+}
+
+// resetVariables discards stored values that are not deployed.
+func (s *session) resetVariables(ctx context.Context, plan *variables.Plan, read variableSecrets, names []string,
+	dryRun bool) (*releaseapi.Result, error) {
+	for _, name := range names {
+		if v := plan.Variable(name); v == nil || variables.IsUnused(*v) {
+			return nil, refuse("no deployed service gets a stored %s; nothing was changed", name)
+		}
+	}
+	stored, unknown := plan.Reset(slices.DeleteFunc(slices.Clone(names), plan.Deploys))
+	if len(unknown) > 0 {
+		return nil, refuse("the deployed value of %s is not recorded: set it with `peer env set`; nothing was changed", strings.Join(unknown, ", "))
+	}
+	result := &releaseapi.Result{Summary: fmt.Sprintf("The stored variables agree with the services on %s.", strings.Join(names, ", "))}
+	return result, s.writeSecret(ctx, read.stored, stored.Data(), dryRun)
 }
 
 // undeployable says why variables that the user has named would not take effect.
@@ -211,6 +235,10 @@ func (s *session) deployVariables(ctx context.Context, d *draft, all map[string]
 	current := h.Current()
 	s.warnings = variableWarnings(plan)
 	for _, name := range plan.Select(variables.IsHeld) {
+		if len(plan.Variable(name).Fixed) == 0 {
+			s.warn(warning.Surprise, "%s keeps its deployed value, because the stored one was rolled back: set it again, or run `peer env reset %[1]s`", name)
+			continue
+		}
 		s.warn(warning.Surprise, "%s keeps its deployed value until the next `peer up`, because it is used in %s", name,
 			strings.Join(plan.Variable(name).Fixed, ", "))
 	}
@@ -222,8 +250,12 @@ func (s *session) deployVariables(ctx context.Context, d *draft, all map[string]
 	store := func(ctx context.Context, dryRun bool) error {
 		return s.writeSecret(ctx, read.stored, stored.Data(), dryRun)
 	}
+	d.variablesVersion = read.stored.ResourceVersion
 	if objects == nil {
-		return &releaseapi.Result{Base: baseOf(h), UpToDate: true, Release: current.Release()}, store(ctx, dryRun)
+		if err := d.checkPlanned(nil); err != nil && !dryRun {
+			return nil, err
+		}
+		return &releaseapi.Result{Base: d.planBase(h, nil), UpToDate: true, Release: current.Release()}, store(ctx, dryRun)
 	}
 	if dryRun {
 		if err := store(ctx, true); err != nil {
@@ -252,20 +284,4 @@ func (s *session) deployVariables(ctx context.Context, d *draft, all map[string]
 		result.Summary = fmt.Sprintf("Deploy the stored %s with the images and files of revision %d.", names, current.Revision)
 	}
 	return result, err
-}
-
-// warnOfStoredVariables tells a user who has just changed a stored variable that an undo reverts something else.
-func (s *session) warnOfStoredVariables(changes []history.Change) {
-	isStored := func(c history.Change) bool { return releaseapi.IsVariablesSecret(path.Base(c.Key)) }
-	if slices.ContainsFunc(lastBurst(changes, s.user.GetName()), isStored) {
-		s.warn(warning.WrongResult, "this does not revert your last change of the stored variables; `peer env set` corrects a stored value")
-	}
-}
-
-// warnOfKeptVariables is for the undo of a release, which leaves the stored variables alone.
-func (s *session) warnOfKeptVariables(ctx context.Context, release string) {
-	stored, err := s.readSecret(ctx, releaseapi.VariablesSecret(release))
-	if err == nil && len(variables.Read(stored.Data).Names()) > 0 {
-		s.warn(warning.WrongResult, "the stored variables are not reverted, and the next deployment uses their present values")
-	}
 }

@@ -147,7 +147,8 @@ type Request struct {
 	// TimeoutSeconds replaces DefaultTimeout if it is positive.
 	TimeoutSeconds int `json:"timeoutSeconds,omitempty"`
 
-	// Base is Result.Base of the plan. The commit fails with 409 if another revision was committed since. A dry run ignores Base.
+	// Base is Result.Base of the plan. The commit fails with 409 if another revision was committed since, or if it would do anything that
+	// the plan did not show. A dry run ignores Base.
 	Base string `json:"base,omitempty"`
 	// ID makes a commit idempotent: a repeated request returns the revision that the first request created.
 	ID string `json:"id,omitempty"`

@@ -29,7 +29,9 @@ const (
 type VariablesRequest struct {
 	Set   map[string]string `json:"set,omitempty"`
 	Unset []string          `json:"unset,omitempty"`
-	// Deploy also commits a revision with all stored values, and with the images and files of the applied revision. It excludes Unset.
+	// Reset names the variables that get their deployed values back.
+	Reset []string `json:"reset,omitempty"`
+	// Deploy also commits a revision with the stored values, and with the images and files of the applied revision. It excludes Unset and Reset.
 	Deploy bool `json:"deploy,omitempty"`
 }
 
@@ -50,6 +52,9 @@ type Variable struct {
 	Services []string `json:"services,omitempty"`
 	// Pending is set if the stored value is not the deployed one.
 	Pending bool `json:"pending,omitempty"`
+	// RolledBack is set if the stored value was last deployed by a revision that was rolled back. Only `peer up`, or a request that sets the
+	// variable, deploys it again.
+	RolledBack bool `json:"rolledBack,omitempty"`
 	// Fixed are the keys of the Compose file because of which only `peer up` can deploy the variable, such as "services.web.image".
 	Fixed []string `json:"fixed,omitempty"`
 }

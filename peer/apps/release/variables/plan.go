@@ -162,8 +162,8 @@ func (p *Plan) Select(matches func(releaseapi.Variable) bool) (names []string) {
 // IsUnused reports whether no service depends on a variable.
 func IsUnused(v releaseapi.Variable) bool { return len(v.Services)+len(v.Fixed) == 0 }
 
-// IsHeld reports whether a variable has a new value that only `peer up` can deploy.
-func IsHeld(v releaseapi.Variable) bool { return v.Pending && len(v.Fixed) > 0 }
+// IsHeld reports whether a variable has a new value that a deployment of variables leaves out.
+func IsHeld(v releaseapi.Variable) bool { return v.Pending && (len(v.Fixed) > 0 || v.RolledBack) }
 
 // Apply returns the objects with the stored values, and their record. A held variable keeps its deployed value everywhere. The objects are nil
 // if nothing changes, unless always is set. A plan is applied once.

@@ -59,6 +59,8 @@ type Spec struct {
 	NoRollbackFor []releaseapi.Ref      `json:"noRollbackFor,omitempty"`
 	Origin        *releaseapi.Origin    `json:"origin,omitempty"`
 	Commit        *releaseapi.GitCommit `json:"commit,omitempty"`
+	// Variables are the names of the variables that were stored together with the revision. Its rollback reverts them.
+	Variables []string `json:"variables,omitempty"`
 }
 
 // Pointer names one record. The zero value names none.
