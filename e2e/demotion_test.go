@@ -26,7 +26,12 @@ func (c *cluster) leaveForeignData(t *testing.T, name, dir string) (isGone func(
 		_, err := c.Peers[0].Command(t.Context(), args...)
 		wants(t, fmt.Sprint(err), "peer volume migrate "+uninvited+"/foreign", "nothing was changed")
 	}
+	volume := c.kubectl(t, "-n", uninvited, "get", "pvc", "foreign", "-o", "jsonpath={.spec.volumeName}")
 	c.kubectl(t, "-n", uninvited, "delete", "pod/foreign", "pvc/foreign")
+	c.kubectl(t, "wait", "pv/"+volume, "--for=jsonpath={.status.phase}=Released", "--timeout=60s")
+	_, err := c.Peers[0].Command(t.Context(), "set-trust", name, "guest")
+	wants(t, fmt.Sprint(err), "is kept for the deleted claim", "peer delete pv "+volume)
+	c.says(t, "delete", "pv", volume)
 	polling.Until(t, often, soon, "the dry run passes", func(ctx context.Context) error {
 		_, err := c.Peers[0].Command(ctx, "set-trust", name, "guest")
 		return err
