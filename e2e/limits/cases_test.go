@@ -213,7 +213,8 @@ var exempt = map[string][]string{
 		"runtime/credentials key", "runtime/plan key", "peer/apps/release releaseapi.ClaimSourceAnnotation",
 		"peer/apps/release/composediff releaseapi.ClaimSourceAnnotation", "peer/diagnose releaseapi.ClaimSourceAnnotation",
 		"peer/volume/migrate volume.AnnSelectedNode", "peer/network/gateway/compile retryAnnotation",
-		"peer/volume/controller volume.AnnStorageProvisioner",
+		"peer/volume/controller volume.AnnStorageProvisioner", "peer/console/impact storagehelpers.AnnStorageProvisioner",
+		"peer/console/impact storagehelpers.AnnDynamicallyProvisioned",
 		"peer/node records.ProblemsAnnotation", "internal/rules/composepod ReplicaClaimAnnotation",
 	},
 	"only the command `peer migrate check` reads it, from another cluster": {

@@ -38,7 +38,8 @@ func TestCommitDoesNothingThatItsPlanDidNotShow(t *testing.T) {
 		plan := apitest.Must(a.Plan(t.Context(), "app", request))(t)
 		meanwhile()
 		_, err := a.Commit(t.Context(), "app", request, plan)
-		if a.wantError(err, "the commit would "+effect, "nothing was applied"); !apierrors.IsConflict(err) {
+		a.wantError(err, "the commit would "+effect, "nothing was applied")
+		if !apierrors.IsConflict(err) {
 			t.Errorf("%v is no conflict", err)
 		}
 		a.want("deployments/web", imagePath, "good")
