@@ -236,7 +236,8 @@ func (s *session) deployVariables(ctx context.Context, d *draft, all map[string]
 	s.warnings = variableWarnings(plan)
 	for _, name := range plan.Select(variables.IsHeld) {
 		if len(plan.Variable(name).Fixed) == 0 {
-			s.warn(warning.Surprise, "%s keeps its deployed value, because the stored one was rolled back: set it again, or run `peer env reset %[1]s`", name)
+			s.warn(warning.Surprise, "%s keeps its deployed value, because the stored one was rolled back: "+
+				"set it again, or run `peer env reset %[1]s`", name)
 			continue
 		}
 		s.warn(warning.Surprise, "%s keeps its deployed value until the next `peer up`, because it is used in %s", name,

@@ -77,7 +77,8 @@ func (c *cluster) loseHeldClaims(pods []*corev1.Pod, listed []Object) bool {
 			continue
 		}
 		users := c.users(claim, nil)
-		if others := slices.DeleteFunc(slices.Clone(users), func(pod *corev1.Pod) bool { return slices.Contains(pods, pod) }); len(others) < len(users) {
+		others := slices.DeleteFunc(slices.Clone(users), func(pod *corev1.Pod) bool { return slices.Contains(pods, pod) })
+		if len(others) < len(users) {
 			c.loseClaim(claim, others)
 		}
 	}

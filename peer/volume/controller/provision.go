@@ -160,7 +160,8 @@ func (p *pass) inheritLayout(ctx context.Context, o *order) error {
 	}
 	patch, err := releaseapi.CopyPatch(&o.claim.ObjectMeta, o.original)
 	if patch != nil {
-		_, err = p.Client.CoreV1().PersistentVolumeClaims(o.claim.Namespace).Patch(ctx, o.claim.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+		claims := p.Client.CoreV1().PersistentVolumeClaims(o.claim.Namespace)
+		_, err = claims.Patch(ctx, o.claim.Name, types.MergePatchType, patch, metav1.PatchOptions{})
 	}
 	return err
 }

@@ -136,7 +136,8 @@ func TestTheNewestStays(t *testing.T) {
 		for i, hour := range hours {
 			made[i] = at("2026-01-01 00:00").Add(time.Duration(hour) * time.Hour)
 		}
-		if gone := keep.Superseded(made, made[len(made)-1]); slices.Contains(gone, len(made)-1) || len(made)-len(gone) > max(keep.Last, 1)+keep.Daily+keep.Weekly {
+		gone := keep.Superseded(made, made[len(made)-1])
+		if slices.Contains(gone, len(made)-1) || len(made)-len(gone) > max(keep.Last, 1)+keep.Daily+keep.Weekly {
 			t.Errorf("of %d go %v", len(made), gone)
 		}
 	})

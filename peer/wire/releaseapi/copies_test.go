@@ -15,7 +15,8 @@ func TestCopyShowsWhatItsOriginalShowed(t *testing.T) {
 	source := map[string]string{ClaimSourceAnnotation: "path ./uploads", "meta.helm.sh/release-name": "shop"}
 	own, plain := &metav1.ObjectMeta{Labels: project, Annotations: source}, &metav1.ObjectMeta{Name: "copy"}
 	copied := CopyMeta("copy", own)
-	if want := (metav1.ObjectMeta{Name: "copy", Annotations: map[string]string{ClaimSourceAnnotation: "volume copy"}}); !reflect.DeepEqual(copied, want) {
+	want := metav1.ObjectMeta{Name: "copy", Annotations: map[string]string{ClaimSourceAnnotation: "volume copy"}}
+	if !reflect.DeepEqual(copied, want) {
 		t.Errorf("the copy of a project's claim has %+v", copied)
 	}
 	if got := CopyMeta("copy", &metav1.ObjectMeta{Labels: map[string]string{"app": "db"}}); !reflect.DeepEqual(&got, plain) {
