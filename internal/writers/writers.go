@@ -28,12 +28,13 @@ func (t Target) String() string {
 	return "the path " + t.Path + " on the node"
 }
 
-func (t Target) isOnNode() bool { return t.Claim == "" && t.Server == "" }
+// IsOnNode reports whether the target is a path on the node.
+func (t Target) IsOnNode() bool { return t.Claim == "" && t.Server == "" }
 
 // Overlaps reports whether two targets in one namespace hold the same files. Paths on a node must be equal: an agent that mounts /var or /
 // does not replace every pod that has a directory below.
 func (t Target) Overlaps(other Target) bool {
-	if t.isOnNode() || t.Claim != other.Claim || t.Server != other.Server {
+	if t.IsOnNode() || t.Claim != other.Claim || t.Server != other.Server {
 		return t == other
 	}
 	return within(t.Path, other.Path) || within(other.Path, t.Path)
@@ -45,7 +46,15 @@ func within(name, dir string) bool {
 
 // systemPaths are the node's own files, which unrelated pods mount, often without readOnly.
 var systemPaths = []string{
-	"/dev", "/etc/localtime", "/etc/timezone", "/lib/modules", "/proc", "/run", "/sys", "/var/lib/kubelet", "/var/log", "/var/run",
+	"/bin", "/dev", "/etc/ca-certificates", "/etc/group", "/etc/localtime", "/etc/machine-id", "/etc/os-release", "/etc/passwd", "/etc/ssl/certs",
+	"/etc/timezone", "/lib", "/proc", "/run", "/sbin", "/sys", "/usr/bin", "/usr/lib", "/usr/sbin", "/usr/share/zoneinfo", "/usr/src",
+	"/var/lib/kubelet", "/var/log", "/var/run",
+}
+
+// isChannel reports whether a host path is a socket or a character device, which holds no data. Most manifests give a socket no type.
+func isChannel(source *corev1.HostPathVolumeSource) bool {
+	kind := ptr.Deref(source.Type, "")
+	return kind == corev1.HostPathSocket || kind == corev1.HostPathCharDev || slices.Contains([]string{".sock", ".socket"}, path.Ext(source.Path))
 }
 
 // Of returns what the containers of a pod mount for writing. A claim that no container mounts does not count.
@@ -60,7 +69,7 @@ func Of(pod *corev1.PodSpec) (targets []Target) {
 		case volume.NFS != nil && !volume.NFS.ReadOnly:
 			root.Server = volume.NFS.Server
 			root.Path = volume.NFS.Path
-		case volume.HostPath != nil:
+		case volume.HostPath != nil && !isChannel(volume.HostPath):
 			root.Path = volume.HostPath.Path
 			isDisk = ptr.Deref(volume.HostPath.Type, "") == corev1.HostPathBlockDev
 		default:
@@ -68,7 +77,7 @@ func Of(pod *corev1.PodSpec) (targets []Target) {
 		}
 		for _, subPath := range writableMounts(pod, volume.Name) {
 			target := Target{Claim: root.Claim, Server: root.Server, Path: path.Join("/", root.Path, subPath)}
-			if !target.isOnNode() || isDisk || !slices.ContainsFunc(systemPaths, func(dir string) bool { return within(target.Path, dir) }) {
+			if !target.IsOnNode() || isDisk || !slices.ContainsFunc(systemPaths, func(dir string) bool { return within(target.Path, dir) }) {
 				targets = append(targets, target)
 			}
 		}

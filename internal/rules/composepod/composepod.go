@@ -30,6 +30,11 @@ const (
 	// StartPeriodAnnotation has the start period of a service's health check. It is on the workload, whose pods inherit it when they are
 	// created, so a change restarts nothing.
 	StartPeriodAnnotation = "compose.shoal.io/start-period"
+	// OverlapAnnotation is IfListening on a Deployment whose only replica runs beside its successor only if it listens on a port.
+	OverlapAnnotation = "compose.shoal.io/overlap"
+	IfListening       = "if-listening"
+	// Listening is the condition by which a node says whether a replica has ever listened on a port that other pods can reach.
+	Listening corev1.PodConditionType = "shoal.io/Listening"
 
 	// PublicSuffix ends the name of the Service for a service's published ports.
 	PublicSuffix = "-public"
@@ -59,6 +64,22 @@ func AwaitsPort(pod *corev1.Pod, status *corev1.ContainerStatus) bool {
 	}
 	started := status.State.Running != nil && status.Started != nil && *status.Started
 	return started && !status.Ready && MayAwaitPort(pod, &pod.Spec.Containers[0])
+}
+
+// ReportsListening reports whether a pod gets the condition [Listening]. A node cannot see the sockets in a sandbox such as gVisor's.
+func ReportsListening(pod *corev1.Pod) bool {
+	return pod.Labels[ServiceLabel] != "" && pod.Spec.RestartPolicy == corev1.RestartPolicyAlways && !pod.Spec.HostNetwork &&
+		pod.Spec.RuntimeClassName == nil
+}
+
+// MayListen reports whether a pod has listened on a port, or runs on a node that does not say.
+func MayListen(pod *corev1.Pod) bool {
+	for _, c := range pod.Status.Conditions {
+		if c.Type == Listening {
+			return c.Status != corev1.ConditionFalse
+		}
+	}
+	return pod.Status.Phase == corev1.PodRunning
 }
 
 // IsPiped reports whether [OutputAnnotation] applies to a container.

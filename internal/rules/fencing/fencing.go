@@ -34,8 +34,31 @@ const (
 	Tolerated Policy = "Tolerated"
 )
 
-// MayBeSingleton reports whether a pod belongs to a StatefulSet or has a claim. All other pods are [Stateless].
+// OnlyWriter is "true" on a pod that is the only writer of shared storage, which makes it [Fenced]. That depends on the pod's workload, which a
+// node does not know. So the shard leader sets and removes the annotation.
+const OnlyWriter = "shoal.io/only-writer"
+
+// IsOnlyWriter reports whether a pod has the annotation [OnlyWriter], and storage to which it can apply.
+func IsOnlyWriter(pod *corev1.Pod) bool {
+	return pod.Annotations[OnlyWriter] == "true" && MayBeSingleton(pod)
+}
+
+// SetOnlyWriter sets or removes the annotation [OnlyWriter].
+func SetOnlyWriter(pod *corev1.Pod, is bool) {
+	if is {
+		metav1.SetMetaDataAnnotation(&pod.ObjectMeta, OnlyWriter, "true")
+	} else {
+		delete(pod.Annotations, OnlyWriter)
+	}
+}
+
+// MayBeSingleton reports whether a pod belongs to a StatefulSet, has a claim, or may write to an NFS share. All other pods are [Stateless].
 func MayBeSingleton(pod *corev1.Pod) bool {
+	return needsClassifying(pod) || slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.NFS != nil && !v.NFS.ReadOnly })
+}
+
+// needsClassifying reports whether [Classify] can return another policy than [Stateless].
+func needsClassifying(pod *corev1.Pod) bool {
 	return inStatefulSet(pod) || slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil })
 }
 
@@ -68,7 +91,7 @@ func Classify(pod *corev1.Pod, lookup Lookup, leaseDriver string) Policy {
 		}
 		claim, volume := lookup(v.PersistentVolumeClaim.ClaimName)
 		pinned = pinned || volume != nil && onOneNode(volume)
-		if claim != nil && !slices.ContainsFunc(claim.Spec.AccessModes, singleNode) {
+		if claim != nil && !IsForOneNode(claim) {
 			continue
 		}
 		exclusive = true
@@ -90,14 +113,16 @@ func Classify(pod *corev1.Pod, lookup Lookup, leaseDriver string) Policy {
 	}
 }
 
-// For applies a pod's current tolerations to its classification. It never returns [Unknown]: a pod that may be a singleton is [Fenced] until it
-// is classified.
+// For applies a pod's current tolerations and [OnlyWriter] to its classification. It never returns [Unknown]: a pod that may be a singleton is
+// [Fenced] until it is classified.
 func (p Policy) For(pod *corev1.Pod) Policy {
 	switch {
-	case p == Unknown && MayBeSingleton(pod):
+	case p == Unknown && needsClassifying(pod):
 		return Fenced
 	case p == Unknown:
-		return Stateless
+		return Stateless.For(pod)
+	case p == Stateless && IsOnlyWriter(pod):
+		return Fenced.For(pod)
 	case p == Fenced && toleratesUnreachable(pod, forever):
 		return Tolerated
 	default:
@@ -108,8 +133,9 @@ func (p Policy) For(pod *corev1.Pod) Policy {
 // Stays reports whether the pod may still run on its unreachable node with nothing to stop it, so that it must not be replaced.
 func (p Policy) Stays() bool { return p == Pinned || p == Tolerated }
 
-func singleNode(mode corev1.PersistentVolumeAccessMode) bool {
-	return mode == corev1.ReadWriteOnce || mode == corev1.ReadWriteOncePod
+// IsForOneNode reports whether a claim has an access mode that allows only one node.
+func IsForOneNode(claim *corev1.PersistentVolumeClaim) bool {
+	return slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOnce) || slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod)
 }
 
 // onOneNode reports whether a volume's node affinity names exactly one node.

@@ -55,3 +55,15 @@ var KeptByDefault = declare(Feature{Name: "the defaults of keep-deleted and back
 // ExactPlans covers the peer that serves a request, and the leader that rolls a release back.
 var ExactPlans = declare(Feature{Name: "exact plans, and undo of stored variables", Needs: V08, Page: "releases.md",
 	Otherwise: "an older peer checks a plan only against the latest revision, and its undo and rollback leave the stored variables"})
+
+// OnlyWriters covers the updates and the fencing of a Deployment's only replica.
+var OnlyWriters = declare(Feature{
+	Name: "one writer", Needs: V08, Page: "releases-reference.md#writers-of-a-volume",
+	Otherwise: "a single replica may still run beside its successor, in a rolling update or on shared storage during a partition",
+})
+
+// DataNodes keeps a pod on the node that has its host paths.
+var DataNodes = declare(Feature{
+	Name: "pods stay with their host paths", Needs: V08, Page: "storage-reference.md#host-paths",
+	Otherwise: "a pod whose template names no node may still be replaced on another one",
+})
