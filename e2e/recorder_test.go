@@ -10,8 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"shoal/internal/rules/hostdata"
 	"shoal/internal/testkit/safety"
 )
+
+// onAllHosts is the annotation that lets a pod leave its host path behind: all hosts of a lab have the directories of this machine.
+const onAllHosts = hostdata.SafeToEvict + `: "true"`
 
 // recorded is a StatefulSet whose containers write down in a directory of this machine when they lived, and do not obey SIGTERM.
 func recorded(name string, replicas int, dir string) string {
@@ -19,6 +23,7 @@ func recorded(name string, replicas int, dir string) string {
 	manifest, _, _ = strings.Cut(manifest, "      containers:\n")
 	manifest = strings.Replace(manifest, "terminationGracePeriodSeconds: 1", "terminationGracePeriodSeconds: 4", 1)
 	manifest = strings.Replace(manifest, "  serviceName:", "  podManagementPolicy: Parallel\n  serviceName:", 1)
+	manifest = strings.Replace(manifest, "    metadata: {labels:", "    metadata: {annotations: {"+onAllHosts+"}, labels:", 1)
 	return manifest + fmt.Sprintf(`      containers:
       - {name: main, image: %s, args: [record, /record], volumeMounts: [{name: record, mountPath: /record}]}
       volumes: [{name: record, hostPath: {path: %q, type: Directory}}] # a pod that starts after the test must not re-create it

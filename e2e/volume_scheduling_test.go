@@ -40,7 +40,8 @@ func sharedClaim(t *testing.T, c *cluster) {
 		return fmt.Sprintf(`{terminationGracePeriodSeconds: 1, volumes: [{name: data, persistentVolumeClaim: {claimName: data}}], containers: [{
     name: main, image: %q, resources: {requests: {cpu: 300m, memory: 256Mi}}, volumeMounts: [{name: data, mountPath: /data}], %s}`, testImage, more)
 	}
-	c.apply(t, ns, replicatedClaim("data", "replicated", "16Mi", "")+`{apiVersion: apps/v1, kind: Deployment, metadata: {name: app},
+	c.apply(t, ns, replicatedClaim("data", "replicated", "16Mi", "")+`{apiVersion: apps/v1, kind: Deployment,
+  metadata: {name: app, annotations: {shoal.io/concurrent-writers: "true"}},
   spec: {selector: {matchLabels: {app: app}}, template: {metadata: {labels: {app: app}}, spec: `+spec("}]")+"}}}")
 	first := c.readyPods(t, soon, ns, "app=app", 1)[0]
 	c.in(t, ns, first.Name, "echo kept >/data/file")

@@ -108,7 +108,7 @@ metadata: {name: scribe}
 spec:
   selector: {matchLabels: {app: scribe}}
   template:
-    metadata: {labels: {app: scribe}}
+    metadata: {labels: {app: scribe}, annotations: {cluster-autoscaler.kubernetes.io/safe-to-evict: "true"}} # all hosts have the paths
     spec:
       terminationGracePeriodSeconds: 1
       tolerations: [{key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 0}]

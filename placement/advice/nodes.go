@@ -10,6 +10,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/rules/guest"
+	"shoal/internal/rules/hostdata"
 	"shoal/placement"
 	"shoal/placement/replvol"
 )
@@ -54,8 +55,12 @@ func DataNodes(view *placement.View) (nodes []*corev1.Node) {
 	return nodes
 }
 
-// WrittenHostPath returns a hostPath in which a pod may keep data, or "". The scheduler would start the pod on another node, without that data.
+// WrittenHostPath returns a hostPath in which a pod may keep data, or "". A planned move is more careful than hostdata.Ties, because it can
+// ask the user: it also counts the node's own directories, such as /var/log.
 func WrittenHostPath(pod *corev1.Pod) string {
+	if pod.Annotations[hostdata.SafeToEvict] == "true" {
+		return ""
+	}
 	noData := []corev1.HostPathType{corev1.HostPathSocket, corev1.HostPathCharDev}
 	for _, v := range pod.Spec.Volumes {
 		if v.HostPath == nil || slices.Contains(noData, ptr.Deref(v.HostPath.Type, "")) {

@@ -12,14 +12,11 @@ import (
 	corev1helpers "k8s.io/component-helpers/scheduling/corev1"
 
 	"shoal/internal/rules/exits"
+	"shoal/internal/rules/hostdata"
 	"shoal/internal/rules/onewriter"
 	"shoal/placement"
 	planner "shoal/placement/workload"
 )
-
-// SafeToEvict is the annotation by which a pod says that it must stay ("false"), or that its emptyDirs may be lost ("true"). Charts set it
-// for the cluster autoscaler, which makes the same decision.
-const SafeToEvict = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 
 // critical is the priority of the class system-cluster-critical.
 const critical = 2_000_000_000
@@ -31,7 +28,7 @@ func (s *search) movable(w workload, p *placement.Pod) bool {
 	switch {
 	case !known || node.Lost() || node.Ready() != corev1.ConditionTrue || !placement.Active(pod): // package repair handles these
 		return false
-	case pod.Annotations[SafeToEvict] == "false" || corev1helpers.PodPriority(pod) >= critical:
+	case pod.Annotations[hostdata.SafeToEvict] == "false" || corev1helpers.PodPriority(pod) >= critical:
 		return false
 	case exits.Protected(pod): // it would get no successor
 		return false
@@ -60,14 +57,14 @@ func (s *search) tied(w workload, p *placement.Pod) bool {
 	if pod.Spec.HostNetwork || len(p.Ports) > 0 || len(pod.Spec.ResourceClaims) > 0 || pod.Status.ExtendedResourceClaimStatus != nil {
 		return true
 	}
-	if set, isSet := w.Object.(*appsv1.ReplicaSet); isSet && onewriter.Applies(set, s.view.DeploymentOf(set)) {
+	if set, isSet := w.Object.(*appsv1.ReplicaSet); isSet && onewriter.MustStopFirst(pod, set, s.view.DeploymentOf(set)) {
 		return true
 	}
 	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
 		if v.PersistentVolumeClaim != nil {
 			return !s.travels(w, pod.Namespace, v.PersistentVolumeClaim.ClaimName)
 		}
-		return v.HostPath != nil || v.Ephemeral != nil || v.EmptyDir != nil && pod.Annotations[SafeToEvict] != "true"
+		return v.HostPath != nil || v.Ephemeral != nil || v.EmptyDir != nil && pod.Annotations[hostdata.SafeToEvict] != "true"
 	})
 }
 

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"pgregory.net/rapid"
 
+	"shoal/internal/rules/hostdata"
 	"shoal/placement"
 	"shoal/placement/internal/world"
 	"shoal/placement/schedule"
@@ -226,7 +227,7 @@ func TestWhatStays(t *testing.T) {
 		"emptyDir":           {edit: mounts(corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}})},
 		"hostNetwork":        {edit: func(p *corev1.PodTemplateSpec) { p.Spec.HostNetwork = true }},
 		"nodeName":           {edit: func(p *corev1.PodTemplateSpec) { p.Spec.NodeName = "a" }},
-		"annotation":         {edit: func(p *corev1.PodTemplateSpec) { p.Annotations = map[string]string{SafeToEvict: "false"} }},
+		"annotation":         {edit: func(p *corev1.PodTemplateSpec) { p.Annotations = map[string]string{hostdata.SafeToEvict: "false"} }},
 		"selector":           {edit: selects("x")},
 		"preference":         {edit: prefers("a")},
 		"budget":             {then: func(c cluster) { c.budget(0) }},

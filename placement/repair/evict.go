@@ -11,6 +11,7 @@ import (
 
 	"shoal/internal/rules/exits"
 	"shoal/internal/rules/fencing"
+	"shoal/internal/rules/hostdata"
 	"shoal/internal/rules/nodehealth"
 	"shoal/placement"
 	"shoal/placement/replvol"
@@ -155,6 +156,11 @@ func noExecute(node *corev1.Node) []corev1.Taint {
 
 // evictionAt is when a pod is evicted, if ever. movable means that the pod would be evicted now if Losses.AllowEviction allowed it.
 func (e *evictor) evictionAt(n *placement.Node, pod *corev1.Pod, taints []corev1.Taint, lost bool) (at time.Time, leaves, movable bool) {
+	if hostdata.Ties(pod) { // a successor on another node would lack its data
+		taints = slices.DeleteFunc(slices.Clone(taints), func(t corev1.Taint) bool {
+			return t.Key == corev1.TaintNodeUnreachable || t.Key == corev1.TaintNodeNotReady
+		})
+	}
 	o := &e.options
 	long := max(o.LongToleration, o.EvictAfter)
 	if nodehealth.StateOf(n.Object) != "" || mayRepeatWork(e.view, pod) {

@@ -8,6 +8,7 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 
 	"shoal/internal/rules/fencing"
+	"shoal/internal/rules/hostdata"
 	"shoal/internal/rules/nodehealth"
 	"shoal/placement"
 	"shoal/placement/replvol"
@@ -39,7 +40,7 @@ func (e *evictor) shed(n *placement.Node) {
 		case allowed:
 			e.spendBudgets(pod, spent)
 			e.delete(pod, false, deletionByHealth, "Moving the pod, because node "+n.Name+" "+verdict.Predicate())
-		case !fencing.IsReplica(pod): // it would be lost, so it moves with no other pod either
+		case !fencing.IsReplica(pod) || hostdata.Ties(pod): // it or its data would be lost, so it moves with no other pod either
 		case e.gainsFromLeaving(n, pod, verdict) && (verdict.HasFailed() || e.spendBudgets(pod, spent)):
 			e.Replaceable = append(e.Replaceable, pod)
 		default:

@@ -47,9 +47,13 @@ func pinnedTo(node string, affinity *corev1.Affinity) *corev1.Affinity {
 		affinity.NodeAffinity = &corev1.NodeAffinity{}
 	}
 	affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution = &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
-		MatchFields: []corev1.NodeSelectorRequirement{{Key: metav1.ObjectNameField, Operator: corev1.NodeSelectorOpIn, Values: []string{node}}},
+		MatchFields: []corev1.NodeSelectorRequirement{onlyNode(node)},
 	}}}
 	return affinity
+}
+
+func onlyNode(name string) corev1.NodeSelectorRequirement {
+	return corev1.NodeSelectorRequirement{Key: metav1.ObjectNameField, Operator: corev1.NodeSelectorOpIn, Values: []string{name}}
 }
 
 // rollOver replaces pods of older templates, as far as maxUnavailable and maxSurge allow. It returns the

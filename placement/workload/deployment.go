@@ -74,6 +74,7 @@ func PlanDeployment(v *placement.View, d *appsv1.Deployment, now time.Time) plac
 	if d.DeletionTimestamp == nil {
 		r.notePause()
 		r.decide()
+		r.followData()
 	}
 	r.writeSets()
 	r.writeStatus()
@@ -147,7 +148,7 @@ func (r *rollout) decide() {
 		r.scaleInProportion()
 	case r.scaled():
 		r.scaleInProportion()
-	case r.seen.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType:
+	case r.stopsFirst():
 		r.recreate()
 	default:
 		r.roll()

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/rules/hostdata"
 	"shoal/placement"
 )
 
@@ -127,6 +128,7 @@ func (j *job) surplus(atLeast int) []*jobPod {
 // create adds a pod.
 func (j *job) create(names *placement.Names, index int) {
 	pod := podFromTemplate(&j.seen.Spec.Template, j.owner)
+	bindToData(pod, j.seen.Annotations[hostdata.ComposeNode])
 	if index >= 0 {
 		j.giveIndex(pod, index)
 	}

@@ -11,6 +11,7 @@ import (
 	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/evacuation"
 	"shoal/internal/rules/exits"
+	"shoal/internal/rules/fencing"
 	"shoal/internal/rules/filleddisk"
 	"shoal/placement"
 )
@@ -23,6 +24,8 @@ type replicas struct {
 	want            int32
 	minReadySeconds int32
 	component       string // reporting controller of events
+	node            string // has the host paths of the pods, or ""
+	onlyWriter      bool   // the pods need fencing.OnlyWriter
 
 	active      []*placement.Pod // claimed, not finished, not terminating
 	terminating int
@@ -71,6 +74,7 @@ func (r *replicas) scale(v *placement.View, plan *placement.Plan, related []*pla
 	if r.object.GetDeletionTimestamp() != nil {
 		return
 	}
+	r.onlyWriter = needsFencing(v, r.object)
 	r.surge = r.surging(plan, now)
 	diff := r.buryFinal(v, plan, int(r.want)+r.surge-len(r.active), now)
 	if diff > 0 {
@@ -87,6 +91,7 @@ func (r *replicas) scale(v *placement.View, plan *placement.Plan, related []*pla
 	case diff < 0:
 		r.delete(v, plan, min(-diff, maxBurst), related, now)
 	}
+	r.markOnlyWriter(v, plan, now)
 }
 
 // surging counts the pods that ask for a successor before they are evicted. When a request expires, the set shrinks again.
@@ -106,6 +111,8 @@ func (r *replicas) create(v *placement.View, plan *placement.Plan, slots []int, 
 	for _, slot := range slots {
 		pod := podFromTemplate(r.template, r.owner)
 		giveSlot(pod, slot)
+		bindToData(pod, r.node)
+		fencing.SetOnlyWriter(pod, r.onlyWriter)
 		for pod.Name == "" || given[pod.Name] {
 			pod.Name = generatedName(pod.GenerateName, names.Suffix())
 			if _, taken := v.Pod(pod.Namespace, pod.Name); taken {

@@ -20,6 +20,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/hostdata"
 	"shoal/internal/rules/reload"
 	"shoal/placement"
 )
@@ -32,7 +33,7 @@ const hashLabel = appsv1.DefaultDeploymentUniqueLabelKey // pod-template-hash
 // ownAnnotations are not copied between a Deployment and its sets.
 var ownAnnotations = []string{
 	corev1.LastAppliedConfigAnnotation, revisionAnnotation, revisionHistoryAnnotation,
-	desiredAnnotation, maxAnnotation, appsv1.DeprecatedRollbackTo,
+	desiredAnnotation, maxAnnotation, appsv1.DeprecatedRollbackTo, hostdata.Node,
 	reload.NoteAnnotation, // `kubectl rollout undo` would restore outdated digests, and so roll the pods twice
 }
 

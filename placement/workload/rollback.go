@@ -240,7 +240,7 @@ func (r *rollout) rollBack() {
 	for _, set := range r.old {
 		r.resize(set, min(set.size(), set.now.available))
 	}
-	if r.seen.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType {
+	if r.stopsFirst() {
 		r.recreate()
 	} else {
 		r.roll()

@@ -64,6 +64,7 @@ func (s *statefulSet) newPod(ordinal int) *corev1.Pod {
 	setIdentity(pod, ordinal)
 	pod.Labels[appsv1.StatefulSetRevisionLabel] = revision.Name
 	s.mountClaims(pod, ordinal)
+	bindToData(pod, dataNode(s.view, template, s.dataNodes[ordinal]))
 	return pod
 }
 

@@ -14,6 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/rules/filleddisk"
+	"shoal/internal/rules/hostdata"
 	"shoal/placement"
 )
 
@@ -40,6 +41,7 @@ type statefulSet struct {
 	quota       int             // how many pods this plan may still create
 	claims      map[string]*corev1.PersistentVolumeClaim
 	migrating   map[string]bool // by claim name; filled on first use
+	dataNodes   map[int]string  // by ordinal; where the host paths are
 }
 
 // member is one of the set's pods.
@@ -65,6 +67,7 @@ func PlanStatefulSet(v *placement.View, set *appsv1.StatefulSet, now time.Time) 
 	}
 	if set.DeletionTimestamp == nil {
 		s.quota = quotaOf(v, set.UID, s.waiting(), &plan, now)
+		s.followData()
 		s.decide()
 	}
 	s.writeStatus()
@@ -81,6 +84,7 @@ func newStatefulSet(v *placement.View, set *appsv1.StatefulSet, plan *placement.
 		size:  int(ptr.Deref(set.Spec.Replicas, 1)), replicas: map[int]*member{},
 		collisions: ptr.Deref(set.Status.CollisionCount, 0),
 		claims:     map[string]*corev1.PersistentVolumeClaim{},
+		dataNodes:  parseDataNodes(set.Annotations[hostdata.Node]),
 	}
 	if set.Spec.Ordinals != nil {
 		s.start = int(set.Spec.Ordinals.Start)
@@ -339,7 +343,8 @@ func (s *statefulSet) writeStatus() {
 	st.Conditions = withFailure(st.Conditions, failure, appsv1.StatefulSetCondition{
 		Type: replicaFailure, Status: corev1.ConditionTrue, LastTransitionTime: metav1.NewTime(s.now), Reason: failedCreate, Message: failure,
 	}, func(c appsv1.StatefulSetCondition) bool { return c.Type == replicaFailure })
-	if !apiequality.Semantic.DeepEqual(s.seen.Status, *st) {
+	recordDataNode(&want.ObjectMeta, formatDataNodes(s.dataNodes)) // a write of the status keeps annotations
+	if !apiequality.Semantic.DeepEqual(s.seen.Status, *st) || want.Annotations[hostdata.Node] != s.seen.Annotations[hostdata.Node] {
 		s.plan.Add(placement.Updating(placement.UpdateStatus, s.seen, want))
 	}
 }

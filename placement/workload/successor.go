@@ -11,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/fencing"
 	"shoal/internal/rules/onewriter"
 	"shoal/internal/writers"
 	"shoal/placement"
@@ -42,11 +44,20 @@ func awaitsDeletion(v *placement.View, namespace string, spec *corev1.PodSpec, o
 // exitMargin is how long after its grace period a pod is still expected to exit.
 const exitMargin = 30 * time.Second
 
-// awaitsExit reports whether the only pod of a set would write to shared storage on which a deleted pod still runs. The successor may get another
-// node, which knows nothing of that pod. An unreachable node is not waited for, so failover is not delayed.
+// awaitsExit reports whether the only pod of a set would write to shared storage on which a deleted pod still runs, or would run beside a deleted
+// worker. The successor may get another node, which knows nothing of that pod.
 func awaitsExit(v *placement.View, object metav1.Object, now time.Time) (waits bool) {
 	set, isSet := object.(*appsv1.ReplicaSet)
-	if !isSet || !onewriter.Applies(set, v.DeploymentOf(set)) {
+	if !isSet {
+		return false
+	}
+	d := v.DeploymentOf(set)
+	if onewriter.OverlapsOnlyIfListening(d) && slices.ContainsFunc(podsOf(v, d), func(pod *corev1.Pod) bool {
+		return isExiting(v, pod, now) && pod.Status.Phase == corev1.PodRunning && !composepod.MayListen(pod)
+	}) {
+		return true
+	}
+	if !onewriter.Applies(set, d) {
 		return false
 	}
 	targets := onewriter.Shared(&set.Spec.Template.Spec, func(claim string) bool { return isSharedClaim(v, set.Namespace, claim) })
@@ -59,12 +70,13 @@ func awaitsExit(v *placement.View, object metav1.Object, now time.Time) (waits b
 	return waits
 }
 
+// isExiting waits for an unreachable node only if that fences the pod. Package repair removes such a pod once it must have stopped.
 func isExiting(v *placement.View, pod *corev1.Pod, now time.Time) bool {
 	if pod.DeletionTimestamp == nil || placement.Finished(pod) || now.After(pod.DeletionTimestamp.Add(exitMargin)) {
 		return false
 	}
 	node, known := v.Node(pod.Spec.NodeName)
-	return known && !node.Lost() && node.Ready() != corev1.ConditionUnknown
+	return fencing.IsOnlyWriter(pod) || known && !node.Lost() && node.Ready() != corev1.ConditionUnknown
 }
 
 // isSharedClaim does not go by the access modes: nothing enforces ReadWriteOnce for an NFS volume.
@@ -117,8 +129,8 @@ func outgoingSet(v *placement.View, rs *appsv1.ReplicaSet) (workload types.UID, 
 	if !exists || isGone(d, owner) {
 		return owner.UID, true
 	}
-	recreates := d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType && d.Status.ObservedGeneration < d.Generation &&
-		!sameTemplate(&rs.Spec.Template, &d.Spec.Template)
+	stopsFirst := d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType || len(onewriter.Written(d, &d.Spec.Template.Spec)) > 0
+	recreates := stopsFirst && d.Status.ObservedGeneration < d.Generation && !sameTemplate(&rs.Spec.Template, &d.Spec.Template)
 	return owner.UID, emptied || recreates || ptr.Deref(d.Spec.Replicas, 1) == 0
 }
 

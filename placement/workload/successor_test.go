@@ -172,6 +172,10 @@ func TestSuccessorOnSharedStorageWaitsForTheExit(t *testing.T) {
 			case "the node is unreachable":
 				node.Status.Conditions[0].Status = corev1.ConditionUnknown
 				c.Put(node)
+				if c.createsPod(placement.KindDeployment, "db") {
+					t.Errorf("%s: the successor does not wait until the unreachable node has fenced the pod", name)
+				}
+				c.Remove(old)
 			default:
 				c.Now = old.DeletionTimestamp.Add(exitMargin + time.Second)
 			}

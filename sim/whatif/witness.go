@@ -16,6 +16,7 @@ import (
 
 	"shoal/internal/rules/deadlines"
 	"shoal/internal/rules/fencing"
+	"shoal/internal/rules/hostdata"
 	"shoal/placement"
 	"shoal/sim/model"
 )
@@ -246,7 +247,7 @@ func (w *observer) whyStuck(pod *corev1.Pod, left bool, f *Forecast) string {
 
 // pinned reports whether a pod has a volume that exists only on its node.
 func (w *observer) pinned(pod *corev1.Pod) bool {
-	return fencing.Classify(pod, func(name string) (claim *corev1.PersistentVolumeClaim, volume *corev1.PersistentVolume) {
+	return hostdata.Ties(pod) || fencing.Classify(pod, func(name string) (claim *corev1.PersistentVolumeClaim, volume *corev1.PersistentVolume) {
 		for _, o := range w.live.Objects {
 			if c, is := o.(*corev1.PersistentVolumeClaim); is && c.Namespace == pod.Namespace && c.Name == name {
 				claim = c

@@ -116,7 +116,8 @@ func (s *Snapshot) Pin(pod *corev1.Pod) (why, remedy string) {
 	case s.controllerOf(pod).NodeName != "":
 		return "its nodeName names this node", "remove nodeName"
 	case path != "":
-		return "it writes to the host's " + path, "move those files to a claim, or scale the workload to 0 and copy them yourself"
+		return "it writes to the host's " + path, "move those files to a claim, or scale the workload to 0, copy them yourself, and " +
+			"name the new node in its nodeSelector or x-shoal.host"
 	}
 	return "", ""
 }

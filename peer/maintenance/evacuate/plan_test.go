@@ -19,6 +19,7 @@ import (
 	storagehelpers "k8s.io/component-helpers/storage/volume"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/evacuation"
 	"shoal/internal/rules/exits"
 	"shoal/internal/rules/localvolume"
@@ -475,6 +476,20 @@ func TestOnlyWriterOnNFSGetsNoSuccessorInAdvance(t *testing.T) {
 			if plan := NewPlan(s, Request{Node: "a", Leave: leave}, Limits{}); len(plan.Steps) != 1 || plan.Steps[0].Action != test.want {
 				t.Errorf("%s: the plan is %q, want %s", name, summary(plan), test.want)
 			}
+		}
+	}
+}
+
+func TestOnlyWorkerGetsNoSuccessorInAdvance(t *testing.T) {
+	for listening, want := range map[corev1.ConditionStatus]Action{corev1.ConditionFalse: Restart, corev1.ConditionTrue: Surge} {
+		s := cluster("a", "b")
+		pod := s.run("db", "a")
+		pod.Status.Conditions = append(pod.Status.Conditions, corev1.PodCondition{Type: composepod.Listening, Status: listening})
+		d := appsv1.Deployment{UID: "deployment", Annotations: map[string]string{composepod.OverlapAnnotation: composepod.IfListening}}
+		set := appsv1.ReplicaSet{UID: "db", OwnerReferences: []metav1.OwnerReference{{Kind: "Deployment", UID: d.UID, Controller: new(true)}}}
+		s.Controllers = controllersOf([]appsv1.Deployment{d}, []appsv1.ReplicaSet{set}, nil)
+		if plan := NewPlan(s, Request{Node: "a"}, Limits{}); len(plan.Steps) != 1 || plan.Steps[0].Action != want {
+			t.Errorf("listening is %s: the plan is %q, want %s", listening, summary(plan), want)
 		}
 	}
 }

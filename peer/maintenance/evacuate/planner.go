@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/exits"
 	"shoal/internal/rules/localvolume"
 	"shoal/placement"
@@ -225,7 +226,8 @@ func (p *planner) strand(step *Step, why string) {
 // maySurge reports whether a pod is worth a successor in advance, and can run beside it.
 func (s *Snapshot) maySurge(pod *corev1.Pod) bool {
 	c := s.controllerOf(pod)
-	return c.MaySurge && c.NodeName == "" && len(claimsOf(pod)) == 0 && placement.Active(pod) && placement.Ready(pod) && !exits.Protected(pod)
+	mayOverlap := c.MaySurge && (!c.OnlyIfListening || composepod.MayListen(pod))
+	return mayOverlap && c.NodeName == "" && len(claimsOf(pod)) == 0 && placement.Active(pod) && placement.Ready(pod) && !exits.Protected(pod)
 }
 
 // isReplaced reports whether a pod's controller creates another one without loss.

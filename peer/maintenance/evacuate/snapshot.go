@@ -51,6 +51,8 @@ type Controller struct {
 	NodeName string
 	// MaySurge says that the workload allows more pods than its replicas for a while, and that they may write side by side.
 	MaySurge bool
+	// OnlyIfListening restricts MaySurge to pods that listen on a port.
+	OnlyIfListening bool
 }
 
 // View returns the snapshot as the scheduler sees it.
@@ -89,6 +91,7 @@ func controllersOf(deployments []appsv1.Deployment, replicaSets []appsv1.Replica
 			c.Workload = moves.WorkloadName(owner.Kind, set.Namespace, owner.Name)
 			d := owners[owner.UID]
 			c.MaySurge = d != nil && allowsSurge(d.Spec.Strategy) && !onewriter.Applies(set, d)
+			c.OnlyIfListening = onewriter.OverlapsOnlyIfListening(d)
 		}
 		all[set.UID] = c
 	}
