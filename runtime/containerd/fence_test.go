@@ -76,6 +76,11 @@ func TestSilentPeerIsFenced(t *testing.T) {
 		t.Fatal(err)
 	}
 	spared := h.run(h.spec(exempt, "stubborn"))
+	late := h.sandbox(nil) // For 0.7: it becomes an only writer after the upgrade
+	three := h.run(h.spec(late, "stubborn"))
+	if err := h.engine.Exempt(late, false); err != nil {
+		t.Fatal(err)
+	}
 
 	stop()
 	last := time.Now()
@@ -85,7 +90,7 @@ func TestSilentPeerIsFenced(t *testing.T) {
 	// wall time: only the time shows that the real daemon's watchdog has this limit
 	polling.Until(t, 5*time.Millisecond, fence.KillAfter+3*time.Second, "containers that must not run twice end with the peer's lease",
 		func(context.Context) error {
-			if running(one.PID) || running(two.PID) {
+			if running(one.PID) || running(two.PID) || running(three.PID) {
 				return errors.New("one runs")
 			}
 			return nil

@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/exits"
 	"shoal/internal/rules/filleddisk"
 )
@@ -16,7 +17,7 @@ var owned = map[corev1.PodConditionType]bool{
 	corev1.PodScheduled: true, corev1.PodReady: true, corev1.PodInitialized: true,
 	corev1.ContainersReady: true, corev1.PodReadyToStartContainers: true,
 	corev1.PodResizePending: true, corev1.PodResizeInProgress: true, corev1.AllContainersRestarting: true,
-	filleddisk.Condition: true, exits.Condition: true,
+	filleddisk.Condition: true, exits.Condition: true, composepod.Listening: true,
 }
 
 // conditions returns the pod's foreign conditions, followed by the node's own. lastTransitionTime changes only with the status.
@@ -40,7 +41,7 @@ func (p *planner) conditions(s, old *corev1.PodStatus) []corev1.PodCondition {
 	}
 	own := []corev1.PodCondition{p.readyToStart(), p.initialized(s), ready, containersReady,
 		{Type: corev1.PodScheduled, Status: corev1.ConditionTrue}}
-	own = slices.Concat(own, p.restartAllCondition(), p.exitCondition())
+	own = slices.Concat(own, p.restartAllCondition(), p.exitCondition(), p.listeningCondition())
 	if disrupted {
 		own = append(own, corev1.PodCondition{
 			Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet, Message: why,
@@ -61,6 +62,26 @@ func (p *planner) conditions(s, old *corev1.PodStatus) []corev1.PodCondition {
 		out = append(out, c)
 	}
 	return out
+}
+
+// hasListened stays true across restarts of the container and of the peer: a server that is down for a moment is no worker.
+func (p *planner) hasListened() bool {
+	for _, list := range [][]corev1.PodCondition{p.rec.Status.Conditions, p.pod.Status.Conditions} {
+		if c := FindCondition(list, composepod.Listening); c != nil && c.Status == corev1.ConditionTrue {
+			return true
+		}
+	}
+	return p.state.Listened
+}
+
+func (p *planner) listeningCondition() []corev1.PodCondition {
+	switch {
+	case !composepod.ReportsListening(p.pod):
+		return nil
+	case p.hasListened():
+		return []corev1.PodCondition{{Type: composepod.Listening, Status: corev1.ConditionTrue}}
+	}
+	return []corev1.PodCondition{{Type: composepod.Listening, Status: corev1.ConditionFalse}}
 }
 
 func (p *planner) readyToStart() corev1.PodCondition {

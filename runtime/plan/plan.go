@@ -321,6 +321,9 @@ func (p *planner) probe(c *corev1.Container, cur *engine.ContainerState) {
 	add := func(kind ProbeKind) {
 		p.out.Probes = append(p.out.Probes, ProbeTarget{Container: c.Name, ContainerID: cur.ID, Kind: kind, StartedAt: cur.StartedAt})
 	}
+	if composepod.ReportsListening(p.pod) && c.Name == p.pod.Spec.Containers[0].Name && !p.hasListened() {
+		add(ListenProbe)
+	}
 	if !p.state.started(c, cur) {
 		add(StartupProbe)
 		return

@@ -15,6 +15,8 @@ const (
 	ReadinessProbe ProbeKind = "Readiness"
 	// PortProbe is in no spec. It runs while the container is PodState.AwaitsPort.
 	PortProbe ProbeKind = "Port"
+	// ListenProbe is in no spec. It runs in a Compose replica until that has listened on a port.
+	ListenProbe ProbeKind = "Listen"
 )
 
 // LoopbackOnly is in the event of a failed probe if the probed port is open only on a loopback address.

@@ -49,6 +49,8 @@ type PodState struct {
 	Probes map[string]ProbeResults
 	// AwaitsPort is the ID of a container that is unready because it does not listen yet.
 	AwaitsPort string
+	// Listened is true once the ListenProbe has found a socket.
+	Listened bool
 	// Hooked has the IDs of the containers whose postStart hook has finished, or that have none.
 	Hooked map[string]bool
 	// InFlight has the actions that have started and not finished.

@@ -181,3 +181,26 @@ func TestPodsThatShareAClaimRunTogether(t *testing.T) {
 		r.expectRunning("during a rolling update", "old surge")
 	})
 }
+
+func TestOnlyWriterIsFencedWhileItIsMarked(t *testing.T) {
+	onNFS := func(p *corev1.Pod) {
+		withClaim("")(p)
+		p.Spec.Volumes[0].VolumeSource = corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{Server: "nas", Path: "/db"}}
+	}
+	marked := func(p *corev1.Pod) { fencing.SetOnlyWriter(p, true) }
+	bubble(t, func(t *testing.T, r *rig) {
+		r.start(newPod("first", onNFS, marked), newPod("later", onNFS), newPod("no-more", onNFS, marked), newPod("replica", onNFS),
+			newPod("tolerating", onNFS, marked, tolerating))
+		r.expectRunning("at first", "first later no-more replica tolerating")
+		r.agent.Upsert(newPod("later", onNFS, marked))
+		r.agent.Upsert(newPod("no-more", onNFS))
+		after(time.Second)
+		for name, want := range map[string]bool{"first": false, "later": false, "no-more": true, "replica": true, "tolerating": true} {
+			if got, _ := r.exempt.Load("uid-" + name); got != want {
+				t.Errorf("the watchdog's exemption of %s is %v, want %t", name, got, want)
+			}
+		}
+		r.fence()
+		r.expectRunning("fenced", "no-more replica tolerating")
+	})
+}

@@ -87,3 +87,16 @@ func (w *worker) awaitPort(ctx context.Context, pod *corev1.Pod, target plan.Pro
 		}
 	})
 }
+
+// workerPoll is the longest pause between two looks at a replica that has not listened. A worker is looked at for as long as it runs.
+const workerPoll = 30 * time.Second
+
+// noteListening waits until a replica listens on a port. Its pauses grow with the container's age. An engine without processes has no workers.
+func (w *worker) noteListening(ctx context.Context, target plan.ProbeTarget) {
+	for serves := w.host.cfg.Serves; serves != nil && !serves(w.pidOf(target.ContainerID), false); {
+		if sleep.For(ctx, min(max(time.Since(target.StartedAt)/4, listenPoll), workerPoll)) != nil {
+			return
+		}
+	}
+	w.update(func(s *plan.PodState) { s.Listened = true })
+}

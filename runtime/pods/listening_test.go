@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -126,4 +127,28 @@ func TestPodsThatDoNotWaitForAPort(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestReplicaReportsWhetherItHasListened(t *testing.T) {
+	bubble(t, func(t *testing.T, r *rig) {
+		var open atomic.Bool
+		r.configure = func(c *pods.Config) { c.Serves = func(int, bool) bool { return open.Load() } }
+		pod := newPod("app", ofService("app", "a"))
+		expect := func(when string, want bool) {
+			t.Helper()
+			after(time.Minute)
+			if status := r.cluster.status(pod); status.Phase != corev1.PodRunning || composepod.MayListen(&corev1.Pod{Status: status}) != want {
+				t.Fatalf("%s: the pod is %s with the conditions %v", when, status.Phase, status.Conditions)
+			}
+		}
+		r.start(pod)
+		after(time.Hour)
+		expect("without a socket", false)
+		open.Store(true)
+		expect("with a socket", true)
+		open.Store(false)
+		r.stop()
+		r.start(pod)
+		expect("after the socket has closed and the peer has restarted", true)
+	})
 }

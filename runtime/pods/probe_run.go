@@ -20,13 +20,17 @@ func (w *worker) reconcileProbes(ctx context.Context, want []plan.ProbeTarget) {
 		key := probeKey{t.ContainerID, t.Kind}
 		keep[key] = true
 		c := plan.FindContainer(w.pod, t.Container)
-		if w.probes[key] != nil || c == nil || t.Kind != plan.PortProbe && plan.ProbeOf(c, t.Kind) == nil {
+		if w.probes[key] != nil || c == nil || t.Kind != plan.PortProbe && t.Kind != plan.ListenProbe && plan.ProbeOf(c, t.Kind) == nil {
 			continue
 		}
 		ctx, cancel := context.WithCancel(ctx)
 		w.probes[key] = cancel
 		if pod := w.pod; t.Kind == plan.PortProbe {
 			w.tasks.Go(func() { w.awaitPort(ctx, pod, t) })
+			continue
+		}
+		if t.Kind == plan.ListenProbe {
+			w.tasks.Go(func() { w.noteListening(ctx, t) })
 			continue
 		}
 		before := w.state.Probes[t.ContainerID]

@@ -23,7 +23,7 @@ func (w *worker) replaced() *corev1.Pod {
 	w.mu.Lock()
 	pod := w.pod
 	first := w.state.Bound && !w.state.Removed && len(w.state.Containers) == 0 && !w.active()
-	multiWriter := w.classified == fencing.Stateless // all its claims are ReadWriteMany
+	multiWriter := w.classified == fencing.Stateless && !fencing.IsOnlyWriter(pod) // all its claims are ReadWriteMany
 	w.mu.Unlock()
 	if !first || pod.DeletionTimestamp != nil {
 		return nil
