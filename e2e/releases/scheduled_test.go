@@ -115,7 +115,7 @@ func TestRollingServiceStopsFirstIfItsVolumesMove(t *testing.T) {
 	bound := func(name string) string {
 		return strings.Replace(claim(name, "1Gi"), "spec: {", "spec: {volumeName: "+name+", ", 1)
 	}
-	web := ofService(writing(deployment("web", "v1"), "rows"))
+	web := ofService(writing(deployment("web", "v1", "strategy: {rollingUpdate: {maxSurge: 1}},"), "rows"))
 	on := func(name string) string {
 		return withPod(web, `affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution:
   {nodeSelectorTerms: [{matchExpressions: [{key: name, operator: In, values: [`+name+`]}]}]}}}`)

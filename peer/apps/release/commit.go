@@ -287,7 +287,10 @@ func (b *batch) write(ctx context.Context, d *draft, all map[string]record.Histo
 		change.Downtime = true
 		change.Reason = reason
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return b.explainWorkers(ctx)
 }
 
 func (s *session) newRecord(d *draft, h record.History, status record.Status) (*record.Record, error) {

@@ -69,7 +69,8 @@ func hasFinished(o manifest.Object) bool {
 
 // runsAlone reports whether a workload's own updates stop the old pod first.
 func runsAlone(o manifest.Object) bool {
-	return o.Kind() != manifest.Deployment || o.Text("spec", "strategy", "type") == string(appsv1.RecreateDeploymentStrategyType)
+	return o.Kind() != manifest.Deployment || o.Text("spec", "strategy", "type") == string(appsv1.RecreateDeploymentStrategyType) ||
+		len(manifest.SolelyWritten(o)) > 0
 }
 
 // takeOver says which successor gets what of a workload's holdings; "" if none does. Pods share a ReadWriteMany claim by design. Rolling

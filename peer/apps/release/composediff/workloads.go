@@ -14,6 +14,7 @@ import (
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/delivery"
+	"shoal/internal/rules/hostdata"
 	"shoal/peer/wire/releaseapi"
 	"shoal/peer/wire/releaseapi/manifest"
 )
@@ -28,6 +29,9 @@ const (
 	keyFollowData  = "x-shoal.follow_data"
 	// keyStrategy is no key of Compose: the mounts and x-shoal.rolling decide it too.
 	keyStrategy = "the update order"
+	// keyOverlap and keyDataNode are no keys of Compose: the conversion derives them.
+	keyOverlap  = "the overlap of pods"
+	keyDataNode = "the node"
 	// keyStopped is no key of Compose: `peer stop` sets the field.
 	keyStopped = "stopped"
 	// keyDelivery is for the records of file delivery, which change along with the files.
@@ -72,8 +76,9 @@ var keys = map[string]string{
 
 	inAnnotations + annotations.After: keyDependsOn, inAnnotations + releaseapi.StoppedAnnotation: keyStopped,
 	inAnnotations + releaseapi.ReplicasAnnotation: keyStopped, inAnnotations + releaseHash: "the conversion",
-	inAnnotations + ownPrefix + "inherited": "the record of what the stage inherits",
-	"spec.replicas":                         keyReplicas, "spec.strategy": keyStrategy, "spec.updateStrategy": keyStrategy,
+	inAnnotations + ownPrefix + "inherited":      "the record of what the stage inherits",
+	inAnnotations + composepod.OverlapAnnotation: keyOverlap, inAnnotations + hostdata.ComposeNode: keyDataNode,
+	"spec.replicas": keyReplicas, "spec.strategy": keyStrategy, "spec.updateStrategy": keyStrategy,
 	"spec.minReadySeconds": "deploy.update_config", "spec.progressDeadlineSeconds": "the timeout",
 	"spec.schedule": "the schedule", "spec.timeZone": "the time zone", "spec.suspend": keyStopped, "spec.backoffLimit": "restart",
 }
@@ -137,6 +142,10 @@ func (c comparison) keyLines(key string, before, after manifest.Object) []string
 		return []string{"is deployed, but stopped"}
 	case key == keyStopped:
 		return []string{"is no longer stopped"}
+	case key == keyOverlap && after.GetAnnotations()[composepod.OverlapAnnotation] != "":
+		return []string{"updates now stop the old pod first, unless it listens on a port"}
+	case key == keyDataNode && after.GetAnnotations()[hostdata.ComposeNode] != "":
+		return []string{"stays on the node " + after.GetAnnotations()[hostdata.ComposeNode] + ", which has its files"}
 	case key == keyDelivery:
 		return []string{"local files are delivered again"}
 	case key == keyImage:

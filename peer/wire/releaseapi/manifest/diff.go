@@ -36,6 +36,9 @@ func Compare(before, after *unstructured.Unstructured) releaseapi.Change {
 	case Deployment:
 		change.Restarts = replicas > 0
 		change.Downtime = change.Restarts && o.Text("spec", "strategy", "type") == "Recreate"
+		if written := SolelyWritten(o); change.Restarts && !change.Downtime && len(written) > 0 {
+			change.Downtime, change.Reason = true, "it is the only writer of "+written[0].String()
+		}
 	case StatefulSet:
 		change.Restarts, change.Downtime = rolling && replicas > 0, rolling && replicas == 1
 	case DaemonSet:

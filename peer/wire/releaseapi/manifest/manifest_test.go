@@ -123,6 +123,24 @@ func TestCompareNamesFields(t *testing.T) {
 	}
 }
 
+func TestCompareSaysThatTheOnlyWriterStopsFirst(t *testing.T) {
+	const before = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: db}, spec: {replicas: 1,
+  strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 25%, maxUnavailable: 25%}}, template: {spec: {
+    containers: [{name: main, image: v1, volumeMounts: [{name: data}]}], volumes: [{name: data, persistentVolumeClaim: {claimName: rows}}]}}}}`
+	for _, c := range []struct{ old, new, reason string }{
+		{"", "", "it is the only writer of the claim rows"},
+		{"maxSurge: 25%", "maxSurge: 1", ""},
+		{"replicas: 1", "replicas: 2", ""},
+		{"{name: data}", "{name: data, readOnly: true}", ""},
+		{"{name: db}", `{name: db, annotations: {shoal.io/concurrent-writers: "true"}}`, ""},
+	} {
+		change := Compare(object(t, before), object(t, strings.Replace(strings.Replace(before, "image: v1", "image: v2", 1), c.old, c.new, 1)))
+		if change.Reason != c.reason || change.Downtime != (c.reason != "") {
+			t.Errorf("%s: %+v", c.new, change)
+		}
+	}
+}
+
 func TestImagesOfContainersAndVolumes(t *testing.T) {
 	cron := object(t, `{apiVersion: batch/v1, kind: CronJob, spec: {jobTemplate: {spec: {template: {spec: {
   initContainers: [{image: b}], containers: [{image: a}, {image: b}], volumes: [{image: {reference: c}}]}}}}}}`)

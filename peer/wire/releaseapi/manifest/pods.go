@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"slices"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"shoal/internal/rules/delivery"
+	"shoal/internal/rules/onewriter"
 	"shoal/internal/writers"
 )
 
@@ -27,6 +29,19 @@ func PodSpec(o Object) *corev1.PodSpec {
 	fields, _ := found.(map[string]any)
 	_ = runtime.DefaultUnstructuredConverter.FromUnstructured(fields, spec) // the API refuses a template that cannot be read
 	return spec
+}
+
+// AsDeployment converts a Deployment as the API has stored it.
+func AsDeployment(o Object) *appsv1.Deployment {
+	d := &appsv1.Deployment{}
+	_ = runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, d) // the API refuses an object that cannot be read
+	return d
+}
+
+// SolelyWritten returns the storage of which the replica of a stored Deployment is the only writer. Its updates stop the old pod first.
+func SolelyWritten(o Object) []writers.Target {
+	d := AsDeployment(o)
+	return onewriter.Written(d, &d.Spec.Template.Spec)
 }
 
 // Holdings are what a workload's pods cannot share with the pods that replace them.
