@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/rules/hostdata"
 	"shoal/peer/api/apitest"
 	"shoal/peer/wire/releaseapi"
 )
@@ -34,6 +35,9 @@ func TestPipelineOf05ChangesNothing(t *testing.T) {
 		manifests = append(manifests, manifest)
 	}
 	a.up(manifests...)
+	web := apitest.Must(admin.AppsV1().Deployments(a.namespace).Get(ctx, "web", metav1.GetOptions{}))(t)
+	web.Annotations[hostdata.Node] = "pipeline-b" // as the leader records it
+	apitest.Must(admin.AppsV1().Deployments(a.namespace).UpdateStatus(ctx, web, metav1.UpdateOptions{}))(t)
 	jobs := func() (ids string) {
 		for _, job := range apitest.Must(admin.BatchV1().Jobs(a.namespace).List(ctx, metav1.ListOptions{}))(t).Items {
 			ids += job.Name + " " + string(job.UID) + "\n"
@@ -58,9 +62,9 @@ func TestPipelineOf05ChangesNothing(t *testing.T) {
 		command.Kubeconfig = apitest.Must(cluster.KubeconfigOf("ci"))(t)
 		return a.run(command, true, texts...)
 	}
-	out := deploy("/srv/data is on whichever node runs the pod", "one more Service than the namespace's quota allows",
+	out := deploy("web: stays on the node pipeline-b", "one more Service than the namespace's quota allows",
 		"seed: does not run again")
-	if strings.Contains(out, "deployment/web") || jobs() != seeded {
+	if strings.Contains(out, "restarts") || jobs() != seeded {
 		t.Errorf("the Jobs were %q and are %q:\n%s", seeded, jobs(), out)
 	}
 	deploy("No changes")

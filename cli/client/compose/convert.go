@@ -70,6 +70,8 @@ type service struct {
 	replicaClaims []string
 	// node is the only node that may run the pods.
 	node string
+	// dataNode is the node of the host paths, for a group that is deployed without a pin.
+	dataNode string
 	// exclusive says why an old and a new pod cannot run at the same time, apart from their volumes.
 	exclusive string
 	// volume names a claim or a writable path that ties the pods to one node. written names any persistent storage that the service writes to.

@@ -2,6 +2,7 @@ package compose_test
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -300,5 +301,7 @@ func TestHostPathStaysOnItsNodeWhenANodeJoins(t *testing.T) {
 	old := project.recorded(t, "0.5/admin")
 	next, result := deployOver(t, project.input(t, "admin"), old)
 	wantNoDisruption(t, old, next, nil)
-	wantWarnings(t, result, "stays on the node a")
+	if !strings.Contains(fmt.Sprint(result.Findings), "stays on the node a") {
+		t.Errorf("the plan does not name the node: %v", result.Findings)
+	}
 }

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/hostdata"
 	"shoal/peer/apps/release/variables"
 )
 
@@ -41,6 +43,8 @@ type Workload struct {
 	Exited bool
 	// Nodes have the pods of the workload's service.
 	Nodes []string
+	// DataNode is the node that an earlier conversion or the shard leader has recorded for the host paths.
+	DataNode string
 	// Inherited are the lines of composepod.InheritedAnnotation.
 	Inherited []string
 }
@@ -62,7 +66,9 @@ func WorkloadOf(object runtime.Object) (Workload, bool) {
 	default:
 		return w, false
 	}
-	w.Inherited = composepod.Inherited(object.(metav1.Object).GetAnnotations())
+	recorded := object.(metav1.Object).GetAnnotations()
+	w.Inherited = composepod.Inherited(recorded)
+	w.DataNode = cmp.Or(recorded[hostdata.ComposeNode], recorded[hostdata.Node])
 	return w, true
 }
 

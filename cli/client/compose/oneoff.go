@@ -88,6 +88,7 @@ func NewOneOff(parts []Part, options OneOffOptions, pods []corev1.Pod, policies 
 	o := &OneOff{Pod: &corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec}, options: options}
 	o.Dependencies, _ = annotations.Dependencies(workload.Annotations) // this package wrote them
 	o.detach()
+	keepOnDataNode(o.Pod, workload)
 	if !options.Idle {
 		o.freshAnonymousVolumes(parts)
 	}

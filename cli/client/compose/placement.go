@@ -280,52 +280,10 @@ func (c *converter) groupNode(group []*service) string {
 	}
 	if pinned != nil {
 		c.checkClaimNodes(group, pinned.node)
+		c.findHostLosses(group, pinned.node)
 		return pinned.node
 	}
 	return c.hostPathNode(group)
-}
-
-// hostPathNode returns the node that has the host paths of a group without x-shoal.host, or "".
-func (c *converter) hostPathNode(group []*service) string {
-	nodes := c.Cluster.Nodes
-	// A pin would restart the services that are deployed without one.
-	isUnpinned := slices.ContainsFunc(group, func(s *service) bool {
-		return slices.ContainsFunc(s.hostPaths(), func(path string) bool {
-			old := c.deployedUser(s, path)
-			return old != nil && old.pin() == ""
-		})
-	})
-	home := ""
-	for _, s := range group {
-		key := s.key("volumes")
-		isConstrained := len(s.deploy.Placement.Constraints) > 0
-		for _, path := range s.hostPaths() {
-			old := c.deployedUser(s, path)
-			pin := old.pin()
-			switch {
-			case old != nil && pin == "":
-				c.warn(warning.LostData, key, "%s is on whichever node runs the pod%s; x-shoal.host names one", path, old.whereabouts())
-			case len(nodes) == 1 && isUnpinned:
-				c.warn(warning.LostData, key, "%s is on whichever node runs the pod; x-shoal.host names one", path)
-			case len(nodes) == 1:
-				c.note(key, "%s is on the node %s, not on this machine", path, nodes[0].Name)
-				home = nodes[0].Name // a node that joins later does not have the files
-			case pin != "" && !isConstrained && (nodes == nil || slices.Contains(c.nodeNames(), pin)) && (home == "" || home == pin):
-				c.warn(warning.Surprise, key, "the service stays on the node %s, which has its %s; name the node in x-shoal.host", pin, path)
-				home = pin
-			case nodes == nil || isConstrained:
-				c.warn(warning.LostData, key, "%s is on whichever node runs the pod; x-shoal.host names one", path)
-			default:
-				c.refuse(key, "name the node in x-shoal.host, or use a named volume", "%s differs from node to node", path)
-			}
-		}
-	}
-	return home
-}
-
-// hostPaths returns the entries of shared that are paths on the node.
-func (s *service) hostPaths() []string {
-	return slices.DeleteFunc(slices.Clone(s.shared), func(what string) bool { return !strings.HasPrefix(what, hostPathPrefix) })
 }
 
 // selectedNode is the annotation with the node that a claim was provisioned for.

@@ -70,9 +70,11 @@ func (c *converter) addCronJob(s *service, meta metav1.ObjectMeta) {
 	for i := range dependencies {
 		dependencies[i].Optional = true
 	}
+	run.Annotations = map[string]string{}
 	if len(dependencies) > 0 {
-		run.Annotations = map[string]string{annotations.After: annotations.FormatDependencies(dependencies)}
+		run.Annotations[annotations.After] = annotations.FormatDependencies(dependencies)
 	}
+	s.annotateDataNode(run.Annotations)
 	zone := c.timeZone(s)
 	c.note(s.key(""), "runs on the schedule %q in the time zone %s", s.shoal.Schedule, zone)
 	if c.Project.Preview != nil {

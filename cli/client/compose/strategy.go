@@ -55,6 +55,13 @@ func (c *converter) allowsSecondWriter(s *service) bool {
 	return s.GetScale() <= 1 && s.written != "" && c.whyRecreate(s) == ""
 }
 
+// mayBeOnlyWorker reports whether the only replica of a rolling service stops first unless it listens. Only its node knows that, because files
+// omit the ports that other services use.
+func (c *converter) mayBeOnlyWorker(s *service) bool {
+	asksToRoll := s.shoal.Rolling != nil || s.update().Order == startFirst
+	return s.GetScale() <= 1 && len(s.Ports)+len(s.open) == 0 && !s.hasURL() && !asksToRoll && c.whyRecreate(s) == ""
+}
+
 // avoidsSurge reports whether a further pod needs capacity on the one node that has the volume, and the file has not asked for such a pod.
 func (s *service) avoidsSurge() bool {
 	requests := s.container.Resources.Requests

@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"testing"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/cli/client/compose"
+	"shoal/internal/rules/onewriter"
 )
 
 // https://github.com/kubernetes/kompose/issues/264
@@ -70,4 +72,37 @@ volumes: {nas: {driver_opts: {type: nfs, o: "addr=192.0.2.9", device: ":/a"}}}`
 		examples = append(examples, example{name: keys, compose: fmt.Sprintf(project, keys), want: want})
 	}
 	run(t, examples)
+}
+
+func TestOnlyWorkerRollsOnlyIfItListens(t *testing.T) {
+	const ifListening = "{compose.shoal.io/overlap: if-listening}"
+	var examples []example
+	for keys, annotations := range map[string]string{
+		"scale: 1":                           ifListening,
+		`expose: ["9000"]`:                   ifListening,
+		`healthcheck: {test: [CMD, "true"]}`: ifListening,
+		"scale: 2":                           "null",
+		`ports: ["8080:80"]`:                 "null",
+		"x-shoal: {rolling: true}":           "null",
+		"deploy: {update_config: {order: start-first}}": "null",
+	} {
+		want := "Deployment/web: {metadata: {annotations: " + annotations + "}, spec: {strategy: {type: RollingUpdate}}}"
+		examples = append(examples, example{name: keys, compose: "services: {web: {image: a, " + keys + "}}", want: want})
+	}
+	run(t, examples)
+}
+
+// The shard leader re-creates a single writer whatever its strategy says. So it must see no writer where the conversion sees none.
+func TestLeaderRollsWhatTheConversionRolls(t *testing.T) {
+	for _, source := range []string{"/etc/passwd", "/etc/ssl/certs", "/usr/share/zoneinfo", "/usr/src", "/run/dbus", "/srv/db", "./data"} {
+		for _, keys := range []string{"scale: 1", "x-shoal: {rolling: true}"} {
+			project := fmt.Sprintf(`services: {web: {image: a, volumes: ["%s:/v"], %s}}`, source, keys)
+			for _, object := range (example{compose: project}).convert(t).Objects {
+				d, is := object.Object.(*appsv1.Deployment)
+				if is && d.Spec.Strategy.RollingUpdate != nil && len(onewriter.Written(d, &d.Spec.Template.Spec)) > 0 {
+					t.Errorf("%s would be re-created", project)
+				}
+			}
+		}
+	}
 }

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/onewriter"
 	"shoal/internal/warning"
 )
@@ -112,6 +113,7 @@ func (c *converter) addWorkloads() {
 		meta.Annotations = map[string]string{}
 		c.annotate(meta.Annotations, s.key("deploy.labels"), s.deploy.Labels)
 		s.annotateStartPeriod(meta.Annotations)
+		s.annotateDataNode(meta.Annotations)
 		if dependencies := c.dependencies(s); len(dependencies) > 0 {
 			meta.Annotations[annotations.After] = annotations.FormatDependencies(dependencies)
 			s.pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: annotations.After}}
@@ -131,6 +133,9 @@ func (c *converter) addWorkloads() {
 		default:
 			if c.allowsSecondWriter(s) {
 				meta.Annotations[onewriter.Concurrent] = "true"
+			}
+			if c.mayBeOnlyWorker(s) {
+				meta.Annotations[composepod.OverlapAnnotation] = composepod.IfListening
 			}
 			c.add(s.key(""), appsv1.SchemeGroupVersion, &appsv1.Deployment{ObjectMeta: meta, Spec: appsv1.DeploymentSpec{
 				Replicas: new(int32(min(s.GetScale(), math.MaxInt32))), Selector: &metav1.LabelSelector{MatchLabels: c.selector(s)},

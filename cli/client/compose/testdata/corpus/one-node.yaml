@@ -1,7 +1,7 @@
 # A conversion that knows the cluster pins these services, and gives them a runtime.
 x-corpus:
   cluster: {nodes: [{name: a, architecture: amd64, addresses: [192.0.2.1]}], runtimeClasses: [nvidia]}
-  warnings: ["/srv/data is on whichever node runs the pod, at present a;", only the node a has the address, keeps the default runtime]
+  warnings: [only the node a has the address, keeps the default runtime]
 services:
   seed: {image: app, volumes: ["/srv/data:/data"], x-shoal: {job: true}}
   app: {image: app, volumes: ["/srv/data:/data"]}
