@@ -83,7 +83,7 @@ func (b *openedBackup) check(ctx context.Context, out io.Writer) error {
 	default:
 		fmt.Fprintln(out, "\nThe backup is whole and can be restored. Nothing was changed.")
 	}
-	fmt.Fprintln(out, "No backup has the hostPath, NFS and emptyDir volumes of pods, images of other registries, or the hosts' own files.")
+	fmt.Fprintln(out, "No backup has the emptyDir volumes of pods, images of other registries, or the hosts' own files.")
 	return nil
 }
 

@@ -80,11 +80,16 @@ func (b localBackups) accounting(t *testing.T) {
 	}
 	b.kubectl(t, "-n", filesNamespace, "wait", "pvc/host", "--for=jsonpath={.status.phase}=Bound")
 	wants(t, b.says(t, "status"), "No backup has the data of kept/cache, kept/files, kept/host, kept/till: not in the last backup")
-	leftOut := []string{`left out: it has the annotation shoal.io/backup: "false"`, "left out: it is a hostPath volume"}
+	b.apply(t, filesNamespace, strings.Replace(onlyReplica("stopped", "hostPath: {path: /srv/db}", "peer-1", 1), "spec: {", "spec: {replicas: 0, ", 1))
+	leftOut := []string{
+		`left out: it has the annotation shoal.io/backup: "false"`, "left out: it is a hostPath volume",
+		"/srv/db of kept other - - left out: it is a host path",
+	}
 	wants(t, b.create(t), append(leftOut, "kept/files local", `unknown value "flase"`, "The backup is complete.")...)
 	wants(t, flat(b.says(t, "backup", "list")), append(leftOut, "iB complete")...)
-	wants(t, flat(b.says(t, b.check()...)), append(leftOut, "can be restored, but WITHOUT the data of kept/cache, kept/host")...)
-	wants(t, b.says(t, "status"), "No backup has the data of kept/cache, kept/host: left out")
+	wants(t, flat(b.says(t, b.check()...)), append(leftOut, "can be restored, but WITHOUT the data of kept/cache, kept/host, /srv/db of kept")...)
+	wants(t, b.says(t, "status"), "No backup has the data of /srv/db of kept, kept/cache, kept/host: left out")
+	b.kubectl(t, "-n", filesNamespace, "delete", "deployment/stopped")
 	b.fails(t, []string{"set", "backup-to", b.dirOf(t, "files")}, "inside a local volume")
 }
 

@@ -48,7 +48,13 @@ func (s *server) backupRunner() *runner.Runner {
 	}
 	return &runner.Runner{
 		Cluster: s.Self.Cluster().ID, Self: s.Self.ID, Book: s.records.BackupBook(), Open: s.backups.Open, Registry: s.registry,
-		Objects:    func(ctx context.Context) (*manifest.Objects, error) { return manifest.ListObjects(ctx, s.client) },
+		Objects: func(ctx context.Context) (*manifest.Objects, error) {
+			objects, err := manifest.ListObjects(ctx, s.client)
+			if err != nil {
+				return nil, err
+			}
+			return objects, objects.ListMounts(ctx, s.client)
+		},
 		Replicated: s.volumes, Uploaders: s.uploader, IsAlive: func(id string) bool { return id == s.Self.ID || s.members.IsAlive(id) },
 		Now: s.clock.Now, Log: s.log,
 	}

@@ -25,6 +25,9 @@ type Objects struct {
 	Nodes   []corev1.Node
 	// Pods may leave out those without claims.
 	Pods []corev1.Pod
+
+	// mounts has the nodes of the pods that write to each.
+	mounts map[mount]map[string]bool
 }
 
 // ListObjects reads them from a running cluster.

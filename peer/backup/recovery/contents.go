@@ -87,9 +87,11 @@ func ReadContents(file io.ReadSeeker, key backupfile.Key) (*Contents, error) {
 }
 
 const (
-	claimKeys    = feed.Registry + "persistentvolumeclaims/"
-	cronJobKeys  = feed.Registry + "cronjobs/"
-	registryKeys = feed.Registry + imageapi.Group + "/"
+	claimKeys       = feed.Registry + "persistentvolumeclaims/"
+	cronJobKeys     = feed.Registry + "cronjobs/"
+	deploymentKeys  = feed.Registry + "deployments/"
+	statefulSetKeys = feed.Registry + "statefulsets/"
+	registryKeys    = feed.Registry + imageapi.Group + "/"
 )
 
 func (o *objects) add(kv store.KV) error {
@@ -107,10 +109,11 @@ func (o *objects) add(kv store.KV) error {
 		record := &replvol.Record{Name: strings.TrimPrefix(kv.Key, storekey.Volumes)}
 		o.replicated = append(o.replicated, record)
 		return json.Unmarshal(kv.Value, record)
-	case !below(claimKeys) && !below(feed.Pods) && !below(cronJobKeys) && !below(feed.Volumes) && !below(feed.Nodes):
+	case !slices.ContainsFunc([]string{claimKeys, feed.Pods, cronJobKeys, deploymentKeys, statefulSetKeys, feed.Volumes, feed.Nodes}, below):
 		return nil
 	}
 	object, err := feed.Decode(kv.Value, kv.Mod)
+	o.NoteMounts(object)
 	switch object := object.(type) {
 	case *corev1.PersistentVolumeClaim:
 		o.Claims = append(o.Claims, *object)
@@ -135,7 +138,7 @@ func (o *objects) volumes() (items []backupplan.Item) {
 	for _, r := range o.replicated {
 		byName[r.Name] = r
 	}
-	for _, b := range append(o.Inventory(func(name string) *replvol.Record { return byName[name] }, nil), o.Retained()...) {
+	for _, b := range slices.Concat(o.Inventory(func(name string) *replvol.Record { return byName[name] }, nil), o.Retained(), o.Mounts()) {
 		items = append(items, b.Item)
 		delete(byName, b.Volume)
 	}

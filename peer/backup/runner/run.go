@@ -188,7 +188,7 @@ func (r *run) inventory(ctx context.Context) ([]manifest.Bound, error) {
 		r.nodes[node.Name] = &objects.Nodes[i]
 	}
 	objects.Volumes = slices.DeleteFunc(objects.Volumes, func(pv corev1.PersistentVolume) bool { return pv.CreationTimestamp.After(r.made.Time) })
-	bound := append(objects.Inventory(r.Replicated.Get, r.previous.Items), objects.Retained()...)
+	bound := slices.Concat(objects.Inventory(r.Replicated.Get, r.previous.Items), objects.Retained(), objects.Mounts())
 	gone := maps.Clone(r.states)
 	for _, b := range bound {
 		if b.Outcome == "" {

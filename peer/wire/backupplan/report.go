@@ -32,9 +32,9 @@ const (
 	Failed  Outcome = "failed"
 )
 
-// Item is a bound claim or an image, with its result in a backup.
+// Item is a bound claim, a written host path or NFS share, or an image, with its result in a backup.
 type Item struct {
-	// Name is NAMESPACE/CLAIM, or the name of an image.
+	// Name is NAMESPACE/CLAIM, "PATH of NAMESPACE", or the name of an image.
 	Name string `json:"name"`
 	Kind Kind   `json:"kind"`
 	// Volume is the name of the PersistentVolume, or of the replicated volume. Node is the node of a local volume.
