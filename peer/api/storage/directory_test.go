@@ -92,13 +92,16 @@ func TestNamespacesGetShards(t *testing.T) {
 		}
 	}
 
-	// A deleted namespace's record stays until its shard confirms that it is empty. It returns a re-created namespace to the same shard.
+	// A deleted namespace's record stays until its shard's leader lets it expire. It still returns a re-created namespace to the same shard.
 	if err := namespaces.Delete(t.Context(), "/namespaces/ns-0", &example.Pod{}, nil, kstorage.ValidateAllObjectFunc, nil, kstorage.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if kv := record(t, with, "ns-0"); kv.Mod == 0 || kv.Expires != 0 {
 		t.Errorf("the record is %+v", kv)
 	}
+	expiring := record(t, with, "ns-0")
+	later := time.Now().Add(time.Hour).UnixMilli()
+	propose(t.Context(), t, with, consensus.MetaShard, store.Op{Key: expiring.Key, Value: expiring.Value, Expires: later})
 	if again := create("ns-0"); again != shards["ns-0"] {
 		t.Errorf("ns-0 came back in shard %d, was in %d", again, shards["ns-0"])
 	}
