@@ -154,7 +154,8 @@ func stat(t *testing.T, path string) (fs.FileMode, *syscall.Stat_t) {
 }
 
 func TestTmpfsBelongsToTheContainer(t *testing.T) {
-	memory := corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory, SizeLimit: new(resource.MustParse("1Mi"))}}
+	memory := corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}}
+	memory.EmptyDir.SizeLimit = new(resource.MustParse("1Mi"))
 	pod := newPod("p", volume("run", memory), volume("keys", memory), volume("plain", memory))
 	pod.Annotations = map[string]string{"shoal.io/tmpfs": "run,keys:exec:mode=0700:uid=7"}
 	mounts := prepared(t, newManager(t, &world{}), pod)

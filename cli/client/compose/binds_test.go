@@ -111,6 +111,7 @@ func TestConvertAsksBeforeDataLeavesSight(t *testing.T) {
 	service := func(name string, mounts ...string) string {
 		return fmt.Sprintf("name: shop\nvolumes: {rows: {}, other: {}}\nservices: {%s: {image: a, volumes: [%s]}}", name, strings.Join(mounts, ", "))
 	}
+	replicas := strings.Replace(service("db", "/v"), "image: a", "image: a, scale: 2", 1)
 	for name, c := range map[string]struct {
 		before, after, want string
 		down                bool
@@ -128,8 +129,8 @@ func TestConvertAsksBeforeDataLeavesSight(t *testing.T) {
 		"another directory of the claim": {service("db", `"./d:/v"`), service("db", `"./d/sub:/v"`), "/v would no longer show", false},
 		"a removed mount":                {service("db", `"rows:/v"`), service("db"), "/v would no longer show", false},
 		"a renamed service's own volume": {service("db", "/v"), service("pg", "/v"), "services.pg.volumes: /v starts empty", false},
-		"more replicas":                  {before: service("db", "/v"), after: strings.Replace(service("db", "/v"), "image: a", "image: a, scale: 2", 1)},
-		"fewer replicas":                 {before: strings.Replace(service("db", "/v"), "image: a", "image: a, scale: 2", 1), after: service("db", "/v")},
+		"more replicas":                  {before: service("db", "/v"), after: replicas},
+		"fewer replicas":                 {before: replicas, after: service("db", "/v")},
 		"a path on the node":             {service("db", `"/srv/db:/v"`), service("db", `"rows:/v"`), "stays in the host path /srv/db", false},
 	} {
 		cluster := deployed(t, example{compose: c.before})

@@ -56,7 +56,8 @@ func (s *service) howToSave(target string) string {
 // introduceDefaults follows nameJobs. in is the input of Convert.
 func (c *converter) introduceDefaults(in Input) {
 	isAffected := func(s *service) bool {
-		return len(s.newDefaults) > 0 || slices.ContainsFunc(s.Volumes, func(v types.ServiceVolumeConfig) bool { return s.deployed.hasCopyAt(v.Target) })
+		return len(s.newDefaults) > 0 ||
+			slices.ContainsFunc(s.Volumes, func(v types.ServiceVolumeConfig) bool { return s.deployed.hasCopyAt(v.Target) })
 	}
 	if len(c.Cluster.Workloads) == 0 || !slices.ContainsFunc(c.services, isAffected) {
 		return

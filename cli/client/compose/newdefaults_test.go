@@ -56,7 +56,8 @@ func TestNewDefaultsRunNoJob(t *testing.T) {
 		"the volumes of replicas": {
 			"web: {image: database, scale: 2, volumes: [/cache]}", map[string]string{"web": "each replica now keeps /cache in a claim"},
 			[]string{
-				"service web at /cache", "service web at /cache (replica 2)", "service web at /var/lib/rows", "service web at /var/lib/rows (replica 2)",
+				"service web at /cache", "service web at /cache (replica 2)",
+				"service web at /var/lib/rows", "service web at /var/lib/rows (replica 2)",
 			},
 			[]string{"/cache", "/var/lib/rows"},
 		},

@@ -100,7 +100,7 @@ func mountsLocalFiles(files *compose.Project, services []string) bool {
 }
 
 // For 0.7: its copies take no edits, and a restart would delete what the pods wrote.
-var errCopies = errors.New("each pod has its own copy of a writable path, so nothing was changed: `peer up` says how to save those, and replaces them")
+var errCopies = errors.New("each pod has its own copy of a writable path, so nothing was changed: `peer up` says how to save those")
 
 // prepareEdits fills d with the deployed objects, in which the services have this machine's files. It returns the services that change.
 func (c *Command) prepareEdits(ctx context.Context, std stdio.Streams, files *compose.Project, services []string,

@@ -21,7 +21,8 @@ var Events = map[string][]string{
 	"pods that run": {
 		"Evicted", "EvictionPostponed", "FailedKillPod", "FailedPostStartHook", "FailedPreStopHook", "Frozen", "ProbeWarning", "Resize",
 		"ResizeDeferred", "ResizeError", "ResizeInfeasible", "SyncConflict", "SyncDiscarded", "SyncPostponed", "Terminated", "UlimitLowered",
-		"Unhealthy", "VolumeResizeFailed", "DeviceIgnored", "MTURestored", "NotListening", "PausedForDiskSpace", "ProcessOOMKilled", "VolumeHidden",
+		"Unhealthy", "VolumeResizeFailed", "DeviceIgnored", "MTURestored", "NotListening", "PausedForDiskSpace", "ProcessOOMKilled",
+		"VolumeHidden",
 	},
 	"undo":               {"KeptVolumeOverBudget"},
 	"releases":           {"ReleaseFailed", "RollbackFailed"},
