@@ -195,7 +195,8 @@ func (m mountsLab) volumesLast(t *testing.T) {
 		for _, pod := range pods {
 			found = append(found, m.run(t, pod, "echo $(ls /anonymous) $(ls /var/lib/db/data)"))
 		}
-		if slices.Sort(found); !slices.Equal(found, []string{"of-0 of-0 of-image", "of-1 of-1 of-image"}) {
+		slices.Sort(found)
+		if !slices.Equal(found, []string{"of-0 of-0 of-image", "of-1 of-1 of-image"}) {
 			t.Fatal(safety.LostData.Errorf("the replicas have the files %q", found))
 		}
 	}

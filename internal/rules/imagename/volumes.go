@@ -48,7 +48,8 @@ func (v Volumes) String() string {
 	slices.SortStableFunc(keys, func(a, b string) int { return size(a) - size(b) })
 	fitting, total := Volumes{}, 0
 	for _, key := range keys {
-		if total += size(key); total <= maxVolumesSize {
+		total += size(key)
+		if total <= maxVolumesSize {
 			fitting[key] = v[key]
 		}
 	}
