@@ -14,6 +14,7 @@ import (
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/cronjobs"
 	"shoal/internal/rules/delivery"
+	"shoal/internal/rules/rollout"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -115,11 +116,13 @@ func HoldBack(parts, deployed []Part, repeated, stopped []string) (held []releas
 	return held
 }
 
-// isUnchanged reports whether two versions of a workload have the same pods, annotations and ways of updating.
+// isUnchanged reports whether a converted workload has the pods, annotations and way of updating of the deployed one.
 func (p Part) isUnchanged(other Part) bool {
 	var objects [2]struct {
 		Spec struct{ Strategy, UpdateStrategy any }
 	}
-	return p.HasSamePods(other) && p.Replicas == other.Replicas && maps.Equal(p.Annotations, other.Annotations) &&
+	converted := maps.Clone(other.Annotations)
+	delete(converted, rollout.OnFailure) // the release adds it
+	return p.HasSamePods(other) && p.Replicas == other.Replicas && maps.Equal(p.Annotations, converted) &&
 		json.Unmarshal(p.Object, &objects[0]) == nil && json.Unmarshal(other.Object, &objects[1]) == nil && reflect.DeepEqual(objects[0], objects[1])
 }
