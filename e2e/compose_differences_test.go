@@ -34,7 +34,6 @@ var differenceRisks = map[string]differenceRisk{
 	sharesDirectory: risksSurprise, ownersOfFiles: risksAccess, sharedVolumes: risksDowntime, changedDependencies: risksSurprise,
 	anonymousVolumes: risksSurprise, missingContainers: risksRefusal, presentLogs: risksSurprise, removedNetwork: risksSurprise,
 
-	"replicas share a writable directory with files":                 risksLostData,
 	"only root can write to a bind mount whose directory is missing": risksAccess,
 	"projects share a volume that has a `name`":                      risksRefusal,
 	"`ports` open one host":                                          risksAccess,

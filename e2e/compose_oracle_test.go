@@ -167,7 +167,7 @@ var firstObservations = []observation{
 		},
 	},
 	{
-		name: "replicas", want: "a", difference: "replicas share a writable directory with files", instead: "none",
+		name: "replicas", want: "a",
 		look: func(s *side) string {
 			s.exec("oracle", "replica", 0, "echo a >/cache/new")
 			return s.exec("oracle", "replica", 1, "cat /cache/new 2>/dev/null || echo none")
