@@ -102,7 +102,7 @@ func (annotationWarnings) Validate(ctx context.Context, a admission.Attributes, 
 var userAnnotations = []string{
 	"access-log", "acme-retry", "after", "all-ports", "backup", "compress", "ignore-last-replica", "keep", "login", "names", "net-sysctls",
 	"on-exit", "on-crash", "on-failure", "oom-kill", "ready-port", "resolver", "seed", "shared-with", "stop-signal", "sync", "ulimits", "user",
-	"endpoint-mode", "host-gateway", "concurrent-writers", "tmpfs",
+	"endpoint-mode", "host-gateway", "concurrent-writers", "tmpfs", "max-restarts",
 }
 
 func warnOfSpelling(ctx context.Context, all map[string]string) {

@@ -24,7 +24,29 @@ func (p *planner) staysExited(c *corev1.Container, cur *engine.ContainerState) b
 		_, gone := p.goneExit(c.Name)
 		return exits.RunsOnce(p.pod) && gone
 	}
-	return exits.RunsOnce(p.pod) || annotations.IsFinalExit(p.pod, cur.ExitCode) && p.exitedOnItsOwn(c, cur)
+	limit := annotations.MaxRestartsOf(p.pod.Annotations)
+	isLast := limit > 0 && cur.Attempt-p.rec.CountFrom[c.Name] >= limit
+	return exits.RunsOnce(p.pod) || (isLast || annotations.IsFinalExit(p.pod, cur.ExitCode)) && p.exitedOnItsOwn(c, cur)
+}
+
+// recordInterruptions keeps reboots and fences from using up annotations.MaxRestarts: a server would then stay down after its first crash.
+func (p *planner) recordInterruptions() {
+	if annotations.MaxRestartsOf(p.pod.Annotations) == 0 {
+		return
+	}
+	for i := range p.pod.Spec.Containers {
+		c := &p.pod.Spec.Containers[i]
+		next := 0
+		if cur := p.latest[c.Name]; cur == nil {
+			next = p.firstAttempt(c.Name)
+		} else if !p.exitedOnItsOwn(c, cur) {
+			next = cur.Attempt + 1
+		}
+		if next > p.rec.CountFrom[c.Name] {
+			p.rec.CountFrom = cloneMap(p.rec.CountFrom)
+			p.rec.CountFrom[c.Name] = next
+		}
+	}
 }
 
 // exitedOnItsOwn is false if this node has caused an exit, or if the host may have: many servers exit with 0 when they are asked to stop.

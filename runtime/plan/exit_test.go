@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 	"testing"
@@ -58,6 +59,59 @@ func TestOnExit(t *testing.T) {
 		if restarts != c.restarts || IsReady(&d.Status) != c.ready || Terminal(d.Status.Phase) != c.ends ||
 			(exits.Reason(&d.Status) == "") != c.restarts {
 			t.Errorf("%s: restarts %t, ready %t, phase %s", name, restarts, IsReady(&d.Status), d.Status.Phase)
+		}
+	}
+}
+
+// Docker runs a service with `restart: on-failure:2` three times, and counts again after a reboot.
+func TestMaxRestarts(t *testing.T) {
+	for name, c := range map[string]struct {
+		limit              string
+		rebootAt, wantRuns int
+		containersGo       bool
+	}{
+		"a limit":                      {limit: "2", wantRuns: 3},
+		"a reboot in the third run":    {limit: "2", rebootAt: 3, wantRuns: 6},
+		"one that leaves no container": {limit: "2", rebootAt: 2, containersGo: true, wantRuns: 5},
+		"no limit":                     {limit: "0", wantRuns: 10},
+	} {
+		pod := &corev1.Pod{Spec: corev1.PodSpec{
+			RestartPolicy: corev1.RestartPolicyAlways, Containers: []corev1.Container{{Name: "c", Image: "a", ImagePullPolicy: corev1.PullNever}},
+		}}
+		pod.Annotations = map[string]string{annotations.OnExit: annotations.ExitCompletes, annotations.MaxRestarts: c.limit}
+		now := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
+		state := PodState{Bound: true, Volumes: true, Sandbox: &engine.Sandbox{CreatedAt: now}, IPs: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}
+		plan := func() Decision {
+			now = now.Add(time.Hour)
+			state.Images = map[string]ImageFact{"a": {At: now}}
+			d := Plan(pod, state, now)
+			state.Record, pod.Status = d.Record, d.Status
+			return d
+		}
+		runs := 0
+		for ; runs < 10; runs++ {
+			actions := plan().Actions
+			i := slices.IndexFunc(actions, func(a Action) bool { return a.Verb == StartContainer })
+			if i < 0 {
+				break
+			}
+			state.Containers = []engine.ContainerState{{
+				ID: fmt.Sprint("c-", runs), Name: "c", Image: "a", Attempt: actions[i].Attempt, Status: engine.StatusRunning,
+				CreatedAt: now, StartedAt: now,
+			}}
+			plan()
+			crashed := &state.Containers[0]
+			crashed.Status, crashed.ExitCode, crashed.FinishedAt = engine.StatusExited, 1, now
+			if runs+1 == c.rebootAt {
+				state.Record, state.Sandbox = Record{}, &engine.Sandbox{CreatedAt: now.Add(time.Minute)}
+				if c.containersGo {
+					state.Containers = nil
+				}
+			}
+		}
+		isFinal := c.limit != "0"
+		if runs != c.wantRuns || exits.IsFinal(pod) != isFinal || annotations.HasExited(pod) != isFinal || isFinal && IsReady(&pod.Status) {
+			t.Errorf("%s: %d runs, want %d; the status is %+v", name, runs, c.wantRuns, pod.Status)
 		}
 	}
 }

@@ -53,6 +53,7 @@ func Plan(pod *corev1.Pod, state PodState, now time.Time) Decision {
 		p.removeOld()
 	}
 	p.recordStops()
+	p.recordInterruptions()
 	p.rec.Status = p.status()
 	p.out.Status = p.rec.Status
 	return p.out

@@ -105,6 +105,8 @@ type Record struct {
 	From map[string]int `json:",omitempty"`
 	// Stopped is, by container name, the ID of the last container that this node stopped. Only pods with annotations.OnExit have it.
 	Stopped map[string]string `json:",omitempty"`
+	// CountFrom has, by container name, the first attempt since the last interruption. Only pods with annotations.MaxRestarts have it.
+	CountFrom map[string]int `json:",omitempty"`
 	// Launched is set only in the exit log, before a container starts; see LogsLaunch.
 	Launched bool `json:",omitempty"`
 	// Fencing is the pod's classification. It is set once the pod's volumes are prepared and nothing blocks its start.

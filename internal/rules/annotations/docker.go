@@ -21,6 +21,11 @@ const (
 	ExitStops = "stop"
 	// OnCrash is ExitStops if OnExit also applies to other exit codes than 0. Such a container is not ready.
 	OnCrash = "shoal.io/on-crash"
+	// MaxRestarts is the number of restarts after which OnExit also applies to other exit codes than 0. As in Docker, the count begins again
+	// when the node has interrupted the container.
+	MaxRestarts = "shoal.io/max-restarts"
+	// ExitedCondition is the Condition of package exits.
+	ExitedCondition corev1.PodConditionType = "shoal.io/Exited"
 
 	// OOMKill is OOMKillProcess if the kernel may kill one process of a container that exceeds its memory limit, instead of all.
 	OOMKill        = "shoal.io/oom-kill"
@@ -40,7 +45,22 @@ const (
 // Exited reports whether a container has exited and stays so because of [OnExit].
 func Exited(pod *corev1.Pod, status *corev1.ContainerStatus) bool {
 	end := status.State.Terminated
-	return end != nil && IsFinalExit(pod, int(end.ExitCode)) && StaysExited(pod, status.Name)
+	if end == nil || !StaysExited(pod, status.Name) {
+		return false
+	}
+	// Only the node knows when MaxRestarts is reached.
+	return IsFinalExit(pod, int(end.ExitCode)) || slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == ExitedCondition && c.Status == corev1.ConditionTrue
+	})
+}
+
+// MaxRestartsOf reads [MaxRestarts]. It returns 0 if there is no valid limit.
+func MaxRestartsOf(annotations map[string]string) int {
+	limit, err := strconv.ParseUint(annotations[MaxRestarts], 10, 31)
+	if err != nil {
+		return 0
+	}
+	return int(limit)
 }
 
 // IsFinalExit reports whether [OnExit] covers an exit code.
@@ -87,11 +107,16 @@ func CheckDockerBehavior(object runtime.Object) error {
 		}
 		err = errors.Join(err, w.misplaced(key))
 	}
-	if w.pod.Annotations[OnCrash] != "" && w.pod.Annotations[OnExit] == "" {
-		err = errors.Join(err, fmt.Errorf("%s needs %s", OnCrash, OnExit))
+	for _, key := range []string{OnCrash, MaxRestarts} {
+		if w.pod.Annotations[key] != "" && w.pod.Annotations[OnExit] == "" {
+			err = errors.Join(err, fmt.Errorf("%s needs %s", key, OnExit))
+		}
+	}
+	if value, set := w.pod.Annotations[MaxRestarts]; set && MaxRestartsOf(w.pod.Annotations) == 0 {
+		err = errors.Join(err, fmt.Errorf("%s: %q is not a positive number", MaxRestarts, value))
 	}
 	if value, set := w.pod.Annotations[ReadyPort]; set && ReadyPortOf(w.pod.Annotations) == 0 {
 		err = errors.Join(err, fmt.Errorf("%s: %q is not a port", ReadyPort, value))
 	}
-	return errors.Join(err, w.misplaced(ReadyPort))
+	return errors.Join(err, w.misplaced(MaxRestarts), w.misplaced(ReadyPort))
 }

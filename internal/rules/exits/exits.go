@@ -15,7 +15,7 @@ import (
 )
 
 // Condition is on a pod none of whose containers will be started again, because of annotations.OnExit.
-const Condition corev1.PodConditionType = "shoal.io/Exited"
+const Condition = annotations.ExitedCondition
 
 // The reasons of the [Condition].
 const (
