@@ -269,7 +269,7 @@ func (c *converter) mountCopy(s *service, v types.ServiceVolumeConfig) {
 		s.recordCopy(v)
 	}
 	if root := c.innermostRoot(local.Name); root != nil {
-		c.warn(warning.WrongResult, key, "%s is a copy from this machine, not the file in the claim %s", v.Target, root.claim())
+		c.reportSplitFile(s, v, root)
 	}
 	isSmall := local.Kind == File && local.Size <= MaxSecretSize
 	mount := corev1.VolumeMount{MountPath: v.Target, SubPath: dataDir, ReadOnly: v.ReadOnly}
@@ -290,6 +290,17 @@ func (c *converter) mountCopy(s *service, v types.ServiceVolumeConfig) {
 	}
 }
 
+// reportSplitFile is for a file in a directory whose claim gets no local files. The service would not see what others write to the file there.
+func (c *converter) reportSplitFile(s *service, v types.ServiceVolumeConfig, root *dataRoot) {
+	const split = "%s is a copy from this machine, not the file in the claim %s"
+	if (bind{ServiceVolumeConfig: v}).listedIn(s.shoal.Sync) {
+		c.note(s.key("volumes"), split, v.Target, root.claim())
+	} else {
+		c.refuse(s.key("volumes"), fmt.Sprintf("if a service writes the file, mount its directory; if you edit it, set `x-shoal: {sync: [%s]}`",
+			v.Target), split, v.Target, root.claim())
+	}
+}
+
 // mountNestedRoots shows, in each mounted directory, the claims that store paths below it.
 func (c *converter) mountNestedRoots(s *service) {
 	for _, v := range s.Volumes {
@@ -304,9 +315,8 @@ func (c *converter) mountNestedRoots(s *service) {
 			switch {
 			case s.covers(v.Target, inner.Target):
 			case outer == nil && (!isLocal || s.global || !c.isEmpty(v) && s.mustStayCopy(v)):
-				c.warn(warning.WrongResult, s.key("volumes"),
-					"%s does not show the files of %s, which are in the claim %s; to see them, mount %[2]s at %[1]s",
-					inner.Target, root.name, root.claim())
+				remedy := fmt.Sprintf("to see them, mount %s at %s; to do without them, add `tmpfs: [%[2]s]`", root.name, inner.Target)
+				c.refuse(s.key("volumes"), remedy, "%s would not show the files of %s, which are in the claim %s", inner.Target, root.name, root.claim())
 			default:
 				c.note(s.key("volumes"), "%s shows %s from the claim %s", inner.Target, root.name, root.claim())
 				s.addMountPoint(inner.Target, c.Project.Paths[inner.Source].Kind == File)

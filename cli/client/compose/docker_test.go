@@ -29,14 +29,13 @@ services:
   server: {image: a, expose: [80]}
   always: {image: a, restart: unless-stopped}
   swarm: {image: a, deploy: {restart_policy: {max_attempts: 2}}}`,
-		remarks: []string{"the limit of 3 attempts is ignored"},
 		want: `
 podmeta/import: {annotations: {shoal.io/on-exit: complete, shoal.io/oom-kill: process, shoal.io/resolver: docker}}
-Deployment/worker: {spec: {template: {metadata: {annotations: {shoal.io/on-exit: complete}}}}}
+Deployment/worker: {spec: {template: {metadata: {annotations: {shoal.io/on-exit: complete, shoal.io/max-restarts: "3"}}}}}
 podmeta/once: {annotations: {shoal.io/on-exit: complete, shoal.io/on-crash: stop}}
 podmeta/server: {annotations: {shoal.io/on-exit: stop, shoal.io/on-crash: null}}
 podmeta/always: {annotations: {shoal.io/on-exit: null}}
-podmeta/swarm: {annotations: {shoal.io/on-exit: null}}`,
+podmeta/swarm: {annotations: {shoal.io/on-exit: null, shoal.io/max-restarts: null}}`,
 	}, {
 		name: "a Job of 0.3 stays one", compose: seed, cluster: deployedBy03(t, "seed"), want: `Job/seed-*: {}`,
 	}, {

@@ -105,6 +105,7 @@ func (c *converter) keepJob(s, old *service) {
 func (w *Workload) hasMountsOf(pod *corev1.PodTemplateSpec) bool {
 	sameName := func(a, b corev1.Volume) bool { return a.Name == b.Name }
 	return len(w.Spec.Containers) > 0 && w.Annotations[annotations.Tmpfs] == pod.Annotations[annotations.Tmpfs] &&
+		w.Annotations[annotations.MaxRestarts] == pod.Annotations[annotations.MaxRestarts] &&
 		w.Labels[groupLabel] == pod.Labels[groupLabel] && slices.EqualFunc(w.Spec.Volumes, pod.Spec.Volumes, sameName) &&
 		equality.Semantic.DeepEqual(w.Spec.Containers[0].VolumeMounts, pod.Spec.Containers[0].VolumeMounts)
 }

@@ -46,8 +46,12 @@ func TestNewDefaultsRunNoJob(t *testing.T) {
 		newClaims []string
 		losses    []string
 	}{
-		"a tmpfs":        {services: "web: {image: app, tmpfs: /run}; db: {image: database}", restarts: map[string]string{"web": tmpfs}},
-		"a Job's tmpfs":  {services: "migrate: {image: app, tmpfs: /run, x-shoal: {job: true}}"},
+		"a tmpfs":       {services: "web: {image: app, tmpfs: /run}; db: {image: database}", restarts: map[string]string{"web": tmpfs}},
+		"a Job's tmpfs": {services: "migrate: {image: app, tmpfs: /run, x-shoal: {job: true}}"},
+		"a limit of restarts": {
+			services: `web: {image: app, restart: "on-failure:3"}; once: {image: app, restart: "on-failure:3", x-shoal: {job: true}}`,
+			restarts: map[string]string{"web": "its limit of restarts now applies"},
+		},
 		"read-only code": {services: `web: {image: app, scale: 2, volumes: ["./uploads:/uploads:ro"]}`},
 		"a copy": {
 			`web: {image: app, scale: 2, volumes: ["./uploads:/uploads"]}`,

@@ -167,6 +167,7 @@ func (o *OneOff) detach() {
 	}
 	delete(pod.Annotations, annotations.OnExit)
 	delete(pod.Annotations, annotations.OnCrash)
+	delete(pod.Annotations, annotations.MaxRestarts)
 	delete(pod.Spec.NodeSelector, releaseapi.StoppedAnnotation)
 	delete(pod.Annotations, annotations.ReadyPort)
 	pod.Spec.RestartPolicy = corev1.RestartPolicyNever

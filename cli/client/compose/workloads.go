@@ -2,6 +2,7 @@ package compose
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
 	"strconv"
@@ -89,14 +90,14 @@ func (s *service) isServer() bool {
 }
 
 // convertRestart lets a service end with its own exit with 0, unless it asks to be restarted. After a failure it is restarted, unless it
-// says "no".
+// says "no", or has reached its limit.
 func (c *converter) convertRestart(s *service) {
 	policy, retries := s.restartPolicy()
 	if s.job || !slices.Contains([]string{"", types.RestartPolicyNo, types.RestartPolicyOnFailure}, policy) {
 		return
 	}
-	if retries != nil {
-		c.warn(warning.WrongResult, s.key("restart"), "the limit of %d attempts is ignored, unless you set `x-shoal: {job: true}`", *retries)
+	if policy == types.RestartPolicyOnFailure && retries != nil && *retries > 0 && s.hasNewDefault("its limit of restarts now applies") {
+		s.pod.Annotations[annotations.MaxRestarts] = fmt.Sprint(*retries)
 	}
 	s.pod.Annotations[annotations.OnExit] = annotations.ExitCompletes
 	if s.isServer() {

@@ -83,6 +83,24 @@ func TestDeliveredDirectoryDoesNotStopArriving(t *testing.T) {
 	}
 }
 
+func TestOverlappingMountsShowTheSameFiles(t *testing.T) {
+	files := map[string]string{"site/index.html": "1", "data/cert.pem": "1"}
+	nested := func(keys string) string {
+		return `services: {php: {image: a, volumes: ["./site/uploads:/u"]}, web: {image: a, scale: 2, ` + keys + `}}`
+	}
+	split := func(keys string) string {
+		return `services: {acme: {image: a, volumes: ["./data:/d"], x-shoal: {data: [/d]}}, web: {image: a, volumes: ["./data/cert.pem:/c:ro"]` +
+			keys + "}}"
+	}
+	run(t, []example{
+		{name: "replicas miss a claim", files: files, compose: nested(`volumes: ["./site:/s:ro"]`), refusals: []string{"/s/uploads would not show"}},
+		{name: "they mount it", files: files, compose: nested(`volumes: ["./site:/s:ro", "./site/uploads:/s/uploads:ro"]`)},
+		{name: "they do without", files: files, compose: nested(`volumes: ["./site:/s:ro"], tmpfs: [/s/uploads]`), want: `pod/web: {affinity: null}`},
+		{name: "a file beside its claim", files: files, compose: split(""), refusals: []string{"/c is a copy from this machine"}},
+		{name: "the user edits it", files: files, compose: split(", x-shoal: {sync: [/c]}"), remarks: []string{"/c is a copy from this machine"}},
+	})
+}
+
 func TestHolderOfAWebPortKeepsIt(t *testing.T) {
 	const file = `services: {b: {image: a, ports: ["80:80"]}}`
 	cluster := func(addresses ...corev1.LoadBalancerIngress) compose.Cluster {

@@ -1,6 +1,7 @@
 # The keys of a service's process, with those that are ignored.
 x-corpus:
   cluster: {nodes: [{name: a, architecture: amd64}], runtimeClasses: [nvidia, runsc]}
+  restarts: {replicas: its limit of restarts now applies}
   files:
     app.env: FROM_FILE=1
     app.labels: from.file=1
