@@ -113,8 +113,16 @@ func (i *ingressCompiler) nginxRule(l *ingressPath, path *networkingv1.HTTPIngre
 	i.table.Rules[l.rule] = rule
 	if !strings.HasPrefix(path.Path, challenges) && i.Redirect == nil {
 		l.redirect = ptr.Deref(i.HTTPS, i.adopted)
-		l.forced = i.Forced
+		// A password must not travel unencrypted while the certificate is missing.
+		l.forced = i.Forced || i.Basic != nil && ptr.Deref(i.HTTPS, true) && i.hasTLSFor(l.host)
 	}
+}
+
+// hasTLSFor reports whether the Ingress asks for a host to be served over HTTPS.
+func (i *ingressCompiler) hasTLSFor(host string) bool {
+	return i.onlyPort != httpPort && slices.ContainsFunc(i.ingress.Spec.TLS, func(tls networkingv1.IngressTLS) bool {
+		return len(tls.Hosts) == 0 || slices.ContainsFunc(tls.Hosts, func(name string) bool { return covers(strings.ToLower(name), host) })
+	})
 }
 
 // rewrite applies rewrite-target, upstream-vhost and x-forwarded-prefix to a rule.

@@ -202,6 +202,16 @@
   annotations: {auth-type: digest, auth-secret: users}
   asks: [[GET http://a.test/, 503]]
   events: ['"digest" is not supported']
+- name: a password is not asked for over HTTP while the certificate is missing
+  annotations: {auth-type: basic, auth-secret: users}
+  more: |
+    {kind: Ingress, metadata: {name: other, annotations: {nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users}}, spec: {tls: [{hosts: [b.test], secretName: absent}], rules: [{host: b.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: api, port: {number: 8080}}}}]}}]}}
+  asks: [[GET http://b.test/x, 308, "Location: https://b.test/x\n"], [GET https://b.test/x, 401], [GET http://a.test/x, 401]]
+  events: [no certificate for b.test]
+- name: ... unless ssl-redirect is false
+  tls: true
+  annotations: {auth-type: basic, auth-secret: users, ssl-redirect: "false"}
+  asks: [[GET http://a.test/x, 401]]
 - name: half of it
   annotations: {auth-secret: users}
   asks: [[GET http://a.test/, 503]]
