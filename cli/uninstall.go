@@ -195,7 +195,7 @@ func (u *uninstallCommand) checkDataLoss(ctx context.Context, root *grammar, sel
 	}
 	if self.alone {
 		return fmt.Errorf("%s is the only peer of its cluster, and all data of the cluster would be lost: "+
-			"save it with `peer backup create FILE`, then use --allow data-loss", self.peer)
+			"save it with `peer backup create FILE --passphrase-file KEY`, then use --allow data-loss", self.peer)
 	}
 	if self.guest && (self.noHandover != "" || self.process == 0) {
 		return fmt.Errorf("the guest %s cannot reach its cluster: run `peer revoke %[1]s` on a full peer, then use --allow data-loss", self.peer)

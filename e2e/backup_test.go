@@ -70,7 +70,7 @@ func (s *survival) backup(t *testing.T, c *cluster) {
 			ObjectMeta: metav1.ObjectMeta{GenerateName: "busy-"}}, metav1.CreateOptions{})
 		return err
 	})
-	for _, args := range [][]string{{s.file}, {s.locked, "--passphrase-file", s.passphrase}} {
+	for _, args := range [][]string{{s.file, "--allow=unencrypted"}, {s.locked, "--passphrase-file", s.passphrase}} {
 		out, err := c.Peers[2].Command(t.Context(), append([]string{"backup"}, args...)...)
 		if err != nil {
 			t.Fatal(err)
@@ -82,7 +82,7 @@ func (s *survival) backup(t *testing.T, c *cluster) {
 	}
 	s.ownBackup(t, c)
 	writing.end(t, "writes during the backups")
-	if _, err := c.Peers[2].Command(t.Context(), "backup", s.file); err == nil || !strings.Contains(err.Error(), "exists") {
+	if _, err := c.Peers[2].Command(t.Context(), "backup", s.file, "--allow=unencrypted"); err == nil || !strings.Contains(err.Error(), "exists") {
 		t.Errorf("an existing file: %v", err)
 	}
 }

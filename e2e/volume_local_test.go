@@ -119,7 +119,7 @@ func (o volumeOwner) backups(t *testing.T) {
 		t.Fatalf("no backup was stored: %s", o.does(t, "ls backups"))
 	}
 	wants(t, o.does(t, "peer backup list; peer set backup-to off"), "Backups to", filepath.Base(stored[0]))
-	o.does(t, `peer backup create cluster.backup; "$0" backup check cluster.backup`)
+	o.does(t, `peer backup create cluster.backup --allow unencrypted; "$0" backup check cluster.backup`)
 }
 
 const ownerListing = `cd /data; find . | sort | while read f; do stat -c '%N %u:%g %a' "$f"; done; stat -c '%h %s %Y' db/table; md5sum db/*`

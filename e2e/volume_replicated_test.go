@@ -362,7 +362,7 @@ func (r replicating) restored(t *testing.T) {
 		}
 		return nil
 	})
-	r.says(t, "backup", file)
+	r.says(t, "backup", file, "--allow=unencrypted")
 	r.apply(t, shelf, holder("first", "nodeName: peer-2"))
 	r.podIs(t, shelf, "first", "ready", ready)
 	must(t, r.Cut(r.Peers[2]))

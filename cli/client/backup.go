@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -51,7 +52,7 @@ type backupFileCommand struct{ backupCreateCommand }
 
 // Run lists the backups, or writes one to the file.
 func (b *backupFileCommand) Run(ctx context.Context, source *connect.Source, read BackupReader, std stdio.Streams) error {
-	if b.backupCreateCommand == (backupCreateCommand{Flags: b.Flags}) {
+	if reflect.DeepEqual(b.backupCreateCommand, backupCreateCommand{Flags: b.Flags}) {
 		return (&backupListCommand{Flags: b.Flags}).Run(ctx, source, std)
 	}
 	if b.File != nil && !strings.ContainsAny(*b.File, "./") {
@@ -65,9 +66,10 @@ func (b *backupFileCommand) Run(ctx context.Context, source *connect.Source, rea
 
 type backupCreateCommand struct {
 	PassphraseFlags
-	File  *string `arg:"" optional:"" help:"The file to write, or - for standard output. Default: the 'backup-to' location."`
-	Force bool    `help:"Replace the file if it exists."`
-	Wait  bool    `help:"Wait for the volumes and images, and fail unless all are stored that are not left out."`
+	File  *string  `arg:"" optional:"" help:"The file to write, or - for standard output. Default: the 'backup-to' location."`
+	Force bool     `help:"Replace the file if it exists."`
+	Wait  bool     `help:"Wait for the volumes and images, and fail unless all are stored that are not left out."`
+	Allow []string `enum:"unencrypted" placeholder:"RISK" help:"unencrypted: write the file without a passphrase."`
 	connect.Flags
 }
 
@@ -92,11 +94,16 @@ func (b *backupCreateCommand) Run(ctx context.Context, source *connect.Source, r
 	return b.write(ctx, peer, read, *b.File, std)
 }
 
+const unencrypted = "an unencrypted file holds every Secret and the cluster's keys, so anyone who reads it controls the cluster"
+
 // write saves the cluster. The file appears, with mode 0600, only after it is complete.
 func (b *backupCreateCommand) write(ctx context.Context, peer *adminapi.Client, read BackupReader, name string, std stdio.Streams) error {
 	passphrase, err := b.Read()
 	if err != nil {
 		return err
+	}
+	if passphrase == "" && len(b.Allow) == 0 {
+		return fmt.Errorf("%s: use --passphrase-file to encrypt it, or accept that with --allow unencrypted; no backup was made", unencrypted)
 	}
 	var summary string
 	save := func(to io.Writer) error {
@@ -125,8 +132,7 @@ func (b *backupCreateCommand) write(ctx context.Context, peer *adminapi.Client, 
 	}
 	fmt.Fprintf(std.Out, "%s: %s\nThe file has no volumes and no images: only backups to the `backup-to` location do.\n", name, summary)
 	if passphrase == "" {
-		fmt.Fprintln(std.Err, warning.Exposure.Sentencef("the file is not encrypted. It holds every Secret and the cluster's keys, so anyone who "+
-			"reads it controls the cluster. Use --passphrase-file to encrypt it."))
+		fmt.Fprintln(std.Err, warning.Accepted.Sentencef("%s.", unencrypted))
 	}
 	return nil
 }

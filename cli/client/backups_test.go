@@ -95,12 +95,14 @@ func TestBackupCommandsUseTheAPI(t *testing.T) {
 	for _, test := range []struct{ line, out, err string }{
 		{"backup key backup.key", "age1", ""},
 		{"backup create --context anna", "", "system:masters"},
-		{"backup create denied.backup --context anna", "", "system:masters"},
+		{"backup create denied.backup --allow unencrypted --context anna", "", "system:masters"},
 		{"backup --context anna", "", "system:masters"},
 		{"backup create", "created", ""},
 		{"backup list", "first.backup", ""},
 		{"backup list -o json", "first.backup", ""},
-		{"backup create whole.backup", "whole.backup: ", ""},
+		{"backup create open.backup", "", "--allow unencrypted"},
+		{"backup create -", "", "--passphrase-file"},
+		{"backup create whole.backup --allow unencrypted", "whole.backup: ", ""},
 		{"backup restore-volume ./data", "", "find the claim of the path ./data"},
 		{"backup create half.backup --passphrase-file fail.txt", "", "no backup was made: a shard has no quorum"},
 	} {

@@ -59,7 +59,7 @@ For a bucket, set $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY.
 	peer backup list /mnt/backups -o json
 	peer backup list 's3://backups/shoal?endpoint=https://s3.example.com'`,
 	"backup create": `
-A backup holds every Secret and the cluster's keys. A file has no volumes or images, and is encrypted only with --passphrase-file.
+A backup holds every Secret and the cluster's keys. A file has no volumes or images, and needs --passphrase-file or --allow unencrypted.
 
 	peer backup create --wait
 	peer backup create cluster.backup --passphrase-file passphrase.txt`,
