@@ -38,7 +38,7 @@ func TestAddRefusesBadInput(t *testing.T) {
 		"with -o FILE":              func(c *addCommand) { c.Output = "" },
 		"not a format":              func(c *addCommand) { c.Output = "JSON" },
 		"between 10m and 365d":      func(c *addCommand) { c.For = new(time.Minute) },
-		"the only value of --allow": func(c *addCommand) { c.Allow = "everything" },
+		"the values of --allow":     func(c *addCommand) { c.Allow = []string{"everything"} },
 	} {
 		c := addCommand{Name: "anna", Namespaces: []string{"shop"}, Role: []string{"edit", previewRole}, Output: "anna.conf", Auth: byCertificate}
 		change(&c)
@@ -117,9 +117,17 @@ func TestAddReplacesARoleAndWarns(t *testing.T) {
 			t.Errorf("%s replaces %q, want %q", role, got, want)
 		}
 	}
-	got := (&addCommand{Name: "anna", Namespaces: []string{"shop"}, Role: []string{"edit"}}).warnings(d)
-	if len(got) != 2 || !strings.Contains(got[0], "until 2027-01-20") || !strings.Contains(got[1], "shop/operator") {
+	c := &addCommand{Name: "anna", Namespaces: []string{"shop"}, Role: []string{"edit"}}
+	if got := c.warnings(d); len(got) != 1 || !strings.Contains(got[0], "until 2027-01-20") {
 		t.Errorf("the warnings are %q", got)
+	}
+	var out strings.Builder
+	if err := fmt.Sprint(c.checkAccounts(d, &out)); !strings.Contains(err, "shop/operator") || !strings.Contains(err, "--allow outside-roles") {
+		t.Errorf("beside an operator, the result is %s", err)
+	}
+	c.Allow = []string{allowOutsideRoles}
+	if err := c.checkAccounts(d, &out); err != nil || !strings.Contains(out.String(), "shop/operator") {
+		t.Errorf("with --allow, the result is %v, and the output %q", err, &out)
 	}
 	if bindingName("a/b", "edit") == bindingName("a-b", "edit") || strings.ContainsAny(bindingName("a/b%", "edit"), "/%") {
 		t.Errorf("the name of a binding is %s", bindingName("a/b%", "edit"))

@@ -68,7 +68,7 @@ type addCommand struct {
 	Output     string         `short:"o" help:"The kubeconfig to write, with mode 0600; not a format." placeholder:"FILE"`
 	For        *time.Duration `help:"How long the certificate is valid, at most a year. Default: 90d." placeholder:"DURATION"`
 	Auth       string         `help:"How the user logs in: certificate, oidc or github." enum:"certificate,oidc,github" default:"certificate"`
-	Allow      string         `help:"With host-access, do not enforce Pod Security. The user can then control the nodes." placeholder:"host-access"`
+	Allow      []string       `placeholder:"RISK" help:"host-access: no Pod Security. outside-roles: service accounts have roles elsewhere."`
 	connect.Flags
 }
 
@@ -150,8 +150,8 @@ func (c *addCommand) check() error {
 		return errors.New("name the project's namespace with -n")
 	case roles[role].runsPods && slices.Contains(c.Namespaces, metav1.NamespaceSystem):
 		return fmt.Errorf("the role %s in %s controls the cluster: use --role cluster-admin", role, metav1.NamespaceSystem)
-	case c.Allow != "" && c.Allow != allowHostAccess:
-		return fmt.Errorf("the only value of --allow is %s, not %q", allowHostAccess, c.Allow)
+	case slices.ContainsFunc(c.Allow, func(risk string) bool { return risk != allowHostAccess && risk != allowOutsideRoles }):
+		return fmt.Errorf("the values of --allow are %s and %s, not %q", allowHostAccess, allowOutsideRoles, strings.Join(c.Allow, ","))
 	case c.Output == "" && (c.Auth == byCertificate || c.Auth == byGitHub):
 		return errors.New("name the kubeconfig to write with -o FILE")
 	case slices.Contains([]string{"json", "yaml", "-"}, strings.ToLower(c.Output)):
@@ -188,6 +188,9 @@ func (c *addCommand) Run(ctx context.Context, source *connect.Source, std stdio.
 	}
 	d, err := ReadDirectory(ctx, s.client)
 	if err != nil {
+		return err
+	}
+	if err := c.checkAccounts(d, std.Err); err != nil {
 		return err
 	}
 	file, err := c.prepareKubeconfig(ctx, s, source)
@@ -294,7 +297,7 @@ func (c *addCommand) bind(ctx context.Context, s *session, d *Directory, namespa
 // warnings name the ways in which the user gets more than the command says. d is from before the change.
 func (c *addCommand) warnings(d *Directory) (warnings []string) {
 	if until := d.validUntil(c.Name, ""); !until.IsZero() {
-		warnings = append(warnings, warning.Exposure.Textf("earlier kubeconfigs of %s have this role too, until %s. If one was lost, "+
+		warnings = append(warnings, warning.Surprise.Textf("earlier kubeconfigs of %s have this role too, until %s. If one was lost, "+
 			"run `peer access remove %s` and add the user again", c.Name, until.UTC().Format(time.DateOnly), connect.Quote(c.Name)))
 	}
 	for _, b := range d.bindingsOf(rbacv1.UserKind, c.Name) {
@@ -303,15 +306,26 @@ func (c *addCommand) warnings(d *Directory) (warnings []string) {
 			warnings = append(warnings, warning.Surprise.Textf("%s keeps the role %s, by %s", c.Name, b.role(), b))
 		}
 	}
+	return warnings
+}
+
+// checkAccounts refuses a role with which the user can run pods as service accounts that have roles in other namespaces.
+func (c *addCommand) checkAccounts(d *Directory, out io.Writer) error {
 	if !roles[c.mainRole()].runsPods {
-		return warnings
+		return nil
 	}
 	elsewhere := func(b binding) bool { return !slices.Contains(c.Namespaces, b.Namespace) }
 	for _, namespace := range c.scopes() {
-		if accounts := d.accountsIn(namespace, elsewhere); len(accounts) > 0 {
-			warnings = append(warnings, warning.Exposure.Textf("%s can act as the service accounts %s, which have roles outside %s", c.Name,
-				abridged(accounts), namespace))
+		accounts := d.accountsIn(namespace, elsewhere)
+		if len(accounts) == 0 {
+			continue
 		}
+		text := stdio.Plain(fmt.Sprintf("%s can act as the service accounts %s, which have roles outside %s", c.Name, abridged(accounts), namespace))
+		if !slices.Contains(c.Allow, allowOutsideRoles) {
+			return fmt.Errorf("with that role, %s: move them to another namespace, or accept that with --allow %s; nothing was changed", text,
+				allowOutsideRoles)
+		}
+		fmt.Fprintln(out, warning.Accepted.Sentencef("%s", text))
 	}
-	return warnings
+	return nil
 }

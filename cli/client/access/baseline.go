@@ -20,7 +20,11 @@ import (
 	"shoal/cli/client/stdio"
 )
 
-const allowHostAccess = "host-access"
+// The values of --allow.
+const (
+	allowHostAccess   = "host-access"
+	allowOutsideRoles = "outside-roles"
+)
 
 // checkNamespaces returns the namespaces that must begin to enforce baseline. It refuses if that would keep a pod from being re-created.
 func (c *addCommand) checkNamespaces(ctx context.Context, s *session) (unconfined []string, err error) {
@@ -34,7 +38,7 @@ func (c *addCommand) checkNamespaces(ctx context.Context, s *session) (unconfine
 		}
 		level := podsecurity.Level(namespace.Labels[podsecurity.EnforceLevelLabel])
 		switch {
-		case !roles[c.mainRole()].runsPods || c.Allow == allowHostAccess:
+		case !roles[c.mainRole()].runsPods || slices.Contains(c.Allow, allowHostAccess):
 		case level == podsecurity.LevelBaseline || level == podsecurity.LevelRestricted:
 		case level != "":
 			obstacles = append(obstacles, fmt.Sprintf("namespace %s has the label %s=%s", name, podsecurity.EnforceLevelLabel, level))

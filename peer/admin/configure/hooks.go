@@ -48,7 +48,7 @@ func reportAdoption(_ context.Context, classes []string, progress func(string)) 
 
 func warnOfSpoofing(_ context.Context, cidrs []string, progress func(string)) error {
 	if slices.ContainsFunc(cidrs, func(cidr string) bool { return strings.HasSuffix(cidr, "/0") }) {
-		progress(warning.Exposure.Linef("every client can now choose its own address and pass IP allow lists"))
+		progress(warning.Surprise.Linef("every client can now choose its own address and pass IP allow lists"))
 	}
 	return nil
 }
