@@ -165,7 +165,7 @@ func (m *Manager) Prepare(ctx context.Context, pod *corev1.Pod) (again time.Time
 	m.mu.Lock()
 	m.pods[pod.UID] = sources
 	m.mu.Unlock()
-	return earlier(again, m.trimDisplaced(ctx, pod)), nil
+	return earlier(earlier(again, m.repeatConflicts(pod)), m.trimDisplaced(ctx, pod)), nil
 }
 
 // prepare sets up one volume. next is when to call it again; zero for never.

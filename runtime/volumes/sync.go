@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -22,12 +23,16 @@ import (
 )
 
 const (
-	// syncedMark says that annotations.Sync was applied. It is on tmpfs, because a reboot empties memory-backed volumes. No volume has this name.
+	// syncedMark says that annotations.Sync was applied, and lists the conflicts.
+	// It is on tmpfs, because a reboot empties memory-backed volumes. No volume has this name.
 	syncedMark = ".synced"
 	// usersVolume is the image volume through which a pod's own image is read. No volume has this name.
 	usersVolume = ".users"
 	// maxNamedFiles is how many files an event lists.
 	maxNamedFiles = 10
+	// conflictsEvery is well below the hour for which events are kept.
+	conflictsEvery     = 20 * time.Minute
+	changedOnBothSides = "changed both in the volume and in its source; the volume's version was kept"
 )
 
 // sync applies annotations.Sync once for each pod. A container that restarts must not bring its files back over those of a newer pod.
@@ -48,6 +53,7 @@ func (m *Manager) sync(ctx context.Context, pod *corev1.Pod, sources map[string]
 	if err != nil {
 		return err
 	}
+	var conflicts []string
 	for _, rule := range rules {
 		volume, prepared := sources[rule.Volume]
 		if !prepared || volume.readOnly || volume.block {
@@ -64,8 +70,10 @@ func (m *Manager) sync(ctx context.Context, pod *corev1.Pod, sources map[string]
 		if result.Displaced {
 			m.scheduleTrims(pod)
 		}
-		m.report(pod, corev1.EventTypeWarning, annotations.SyncConflict, dir, result.Conflicts,
-			"changed both in the volume and in its source; the volume's version was kept")
+		m.report(pod, corev1.EventTypeWarning, annotations.SyncConflict, dir, result.Conflicts, changedOnBothSides)
+		for _, name := range result.Conflicts {
+			conflicts = append(conflicts, path.Join(dir, name))
+		}
 		for _, f := range result.Written[:min(len(result.Written), maxNamedFiles)] {
 			m.report(pod, corev1.EventTypeWarning, annotations.SyncConflict, dir, []string{f.Path},
 				"the service wrote to the file after another version had replaced it; `peer compose displaced "+serviceOf(pod)+" "+
@@ -76,7 +84,26 @@ func (m *Manager) sync(ctx context.Context, pod *corev1.Pod, sources map[string]
 		m.report(pod, corev1.EventTypeWarning, delivery.SyncPostponed, dir, result.Postponed,
 			"not updated, because the volume is full; free some space, and restart the service")
 	}
-	return errors.Join(os.MkdirAll(filepath.Dir(mark), 0o750), os.WriteFile(mark, nil, 0o640))
+	return errors.Join(os.MkdirAll(filepath.Dir(mark), 0o750), os.WriteFile(mark, []byte(strings.Join(conflicts, "\x00")), 0o640))
+}
+
+// repeatConflicts reports the conflicts with which a pod has started again, and returns when to call it again. Events expire, but `peer up`
+// must find a conflict for as long as the pod runs with it.
+func (m *Manager) repeatConflicts(pod *corev1.Pod) (again time.Time) {
+	if pod.Annotations[annotations.Sync] == "" {
+		return again
+	}
+	mark, now := m.memoryDir(pod.UID, syncedMark), time.Now()
+	info, err := os.Stat(mark)
+	if err == nil && info.Size() == 0 {
+		return again
+	}
+	if err == nil && now.Sub(info.ModTime()).Abs() >= conflictsEvery && os.Chtimes(mark, now, now) == nil {
+		conflicts, _ := os.ReadFile(mark) // without it, nothing is reported
+		names := strings.FieldsFunc(string(conflicts), func(r rune) bool { return r == 0 })
+		m.report(pod, corev1.EventTypeWarning, annotations.SyncConflict, "", names, changedOnBothSides)
+	}
+	return now.Add(refreshEvery)
 }
 
 func serviceOf(pod *corev1.Pod) string {
