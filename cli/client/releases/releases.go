@@ -108,8 +108,11 @@ func (c *Client) Current(ctx context.Context, name string) (*releaseapi.Release,
 }
 
 // Storage describes the cluster's storage for a release, which need not exist.
-func (c *Client) Storage(ctx context.Context, name string) (releaseapi.Storage, error) {
+func (c *Client) Storage(ctx context.Context, name string, volumes ...string) (releaseapi.Storage, error) {
 	request := c.request(http.MethodGet, releaseapi.Releases, name).Param(releaseapi.StorageParameter, "true").Timeout(readTimeout)
+	for _, volume := range volumes {
+		request.Param(releaseapi.VolumeParameter, volume)
+	}
 	storage, err := decode[releaseapi.Storage](request.Do(ctx))
 	if err != nil {
 		return releaseapi.Storage{}, err

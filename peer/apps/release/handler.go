@@ -93,7 +93,7 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) (any, error) {
 			return s.clusterName(r.Context())
 		}
 		if r.URL.Query().Get(releaseapi.StorageParameter) == "true" {
-			return session.storage(r.Context())
+			return session.storage(r.Context(), info.Name, r.URL.Query()[releaseapi.VolumeParameter])
 		}
 		if r.URL.Query().Get(releaseapi.ClusterParameter) == "true" {
 			return session.facts(r.Context(), info.Name, r.URL.Query()[releaseapi.HostParameter])

@@ -1,5 +1,10 @@
 package releaseapi
 
+import "time"
+
+// VolumeParameter names a Compose volume for [Storage.Elsewhere], as Docker would name it.
+const VolumeParameter = "volume"
+
 // StorageParameter asks for the [Storage] of a release's namespace instead of the release, if a GET sets it to "true". The release need not exist.
 const StorageParameter = "storage"
 
@@ -17,4 +22,8 @@ type Storage struct {
 	SeveralHosts bool `json:"severalHosts,omitempty"`
 	// Migrating names the namespace's claims whose migration is unfinished.
 	Migrating []string `json:"migratingClaims,omitempty"`
+	// BackedUp has the time of the data that the last backup has under the name of a claim of the namespace. The claim need not exist.
+	BackedUp map[string]time.Time `json:"backedUp,omitempty"`
+	// Elsewhere lists the wanted volumes that a project in another namespace has.
+	Elsewhere []string `json:"volumesElsewhere,omitempty"`
 }
