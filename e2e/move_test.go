@@ -57,7 +57,7 @@ func TestMoveFromDocker(t *testing.T) {
 	wants(t, files, "33:33 700 directory", "symbolic link")
 	const others = "set -o pipefail; docker ps -aq | sort; docker images -aq | sort; docker volume ls -q | sort"
 	before := m.sh(t, others)
-	wants(t, m.sh(t, "peer up --dry-run -n dry db"), "the claim rows starts empty, although this machine has volume shop_rows in docker")
+	wants(t, m.sh(t, "peer up --dry-run -n dry db"), "the claim rows would start empty, although this machine has volume shop_rows in docker")
 
 	for _, block := range blocks[1:] {
 		for _, step := range strings.Split("\n"+block, "\n$ ")[1:] {

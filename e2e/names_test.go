@@ -70,7 +70,7 @@ func TestComposeNames(t *testing.T) {
     x-shoal: {url: "http://shop.example.test", port: "${PORT:-8080}", sticky: "${STICKY:-yes}", basic_auth: {user: anna, password: "a b:c"}}`)
 	infra, asInfra := tenant("infra", `  store: {<<: *app, container_name: shared-db, ports: ["8087:8080"]}`)
 	rival.peer(t, 0, "up --yes", asRival)
-	shop.peer(t, 0, "up --yes", asShop)
+	shop.peer(t, 0, "up --yes --allow plain-password", asShop)
 	infra.peer(t, 0, "up --yes", asInfra)
 
 	t.Run("an older project cannot take a name", func(t *testing.T) {
@@ -111,7 +111,7 @@ func TestComposeNames(t *testing.T) {
 			return nil
 		})
 		wants(t, shop.peer(t, 0, "why -n shop ingress/web", asShop), "A pod of another namespace has port 80")
-		wants(t, shop.peer(t, 0, "up --dry-run", asShop), "http://shop.example.test/ is not served on "+c.Peers[0].Name)
+		wants(t, shop.peer(t, 0, "up --dry-run --allow plain-password", asShop), "http://shop.example.test/ is not served on "+c.Peers[0].Name)
 	})
 }
 

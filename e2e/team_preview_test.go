@@ -46,8 +46,9 @@ func previewIsConfined(t *testing.T, s *team) {
 	ci.fails(t, "peer up --yes", "forbidden")
 	ci.fails(t, "peer ps --preview pr-42", "has no preview pr-42")
 	files.write(t, "compose.preview.yaml", previewCompose)
-	wants(t, ci.does(t, manualBlock(t, "previews", "peer down --preview")), "Created preview pr-42", "Good", "shop-pr", host, "Deleted preview pr-42",
-		"the build context has .env,")
+	ci.fails(t, "peer up --preview pr-41 --yes", "the build context has", "add the line `.env` to .dockerignore")
+	ci.does(t, "echo .env >>.dockerignore")
+	wants(t, ci.does(t, manualBlock(t, "previews", "peer down --preview")), "Created preview pr-42", "Good", "shop-pr", host, "Deleted preview pr-42")
 	wants(t, ci.does(t, "peer down --preview pr-42 --yes"), "There is no preview")
 
 	ci.does(t, "peer up --preview pr-42 --yes -o json >~/release.json")

@@ -100,9 +100,11 @@ func previewTakesNothing(t *testing.T, blog *team) {
 
 	pr := blog.clone(t, "../pr.conf")
 	pr.does(t, "echo DB_PASSWORD=generated >db.env; echo API_KEY=of-production >.env")
-	pr.fails(t, deploy, "peer create rolebinding pull-USER -n shop --clusterrole shoal:image-puller", "because nothing was deployed to it")
+	pr.fails(t, deploy, "the preview would get the file ./db.env (DB_PASSWORD)", "--allow shared-resource")
+	const generated = deploy + " --allow shared-resource"
+	pr.fails(t, generated, "peer create rolebinding pull-USER -n shop --clusterrole shoal:image-puller", "because nothing was deployed to it")
 	blog.owner.does(t, "peer create rolebinding pull-blog-pr -n shop --clusterrole shoal:image-puller --user blog-pr")
-	wants(t, pr.does(t, deploy), "Created preview pr-1", "the preview gets ./db.env (DB_PASSWORD)")
+	wants(t, pr.does(t, generated), "Created preview pr-1", "the preview shares the file ./db.env (DB_PASSWORD)")
 	out := pr.does(t, "peer compose --preview pr-1 exec web busybox sh -c 'busybox env; busybox cat /app/.env /app/.gitignore; true'")
 	wants(t, out, "DB_PASSWORD=generated", "*.env")
 	if strings.Contains(out, "of-production") {

@@ -51,7 +51,10 @@ func TestDivergedCommit(t *testing.T) {
 	a.run(deploying(project), true)
 
 	mine := sh("git checkout -q " + base + "; sed -i s/one/mine/ compose.yaml; commit")
-	a.run(deploying(project), true, "warning: this checkout has commit "+mine+", which does not contain "+fix+" of revision 1")
+	a.run(deploying(project), false, "this checkout has commit "+mine+", which does not contain "+fix+" of revision 1", "--allow older-commit")
+	allowed := project
+	allowed.Allow = []string{"older-commit"}
+	a.run(deploying(allowed), true, "warning: this checkout has commit "+mine)
 	sh("git checkout -q " + fix + "; " + refuseOlder + "commit")
 	a.run(deploying(project), false, "does not contain "+mine, "--allow older-commit")
 
@@ -67,6 +70,33 @@ func TestDivergedCommit(t *testing.T) {
 	if out := a.run(deploying(project), true, "refuse_older_commit has no effect"); strings.Contains(out, "Git fails") {
 		t.Errorf("an archive is no failure of Git:\n%s", out)
 	}
+}
+
+func TestOnlyAnOlderCommitIsRefused(t *testing.T) {
+	a := newApp(t)
+	staging := (&app{T: t, namespace: a.namespace + "-staging"}).as("admin", "system:masters")
+	project := a.checkout(map[string]string{"compose.yaml": versionOne, "compose.staging.yaml": "services: {web: {}}"})
+	stage := project
+	stage.Stage = "staging"
+	sh := a.inRepository()
+	first := sh("commit")
+	second := sh("sed -i s/one/two/ compose.yaml; commit")
+	a.run(deploying(project), true)
+	staging.run(deploying(stage), true)
+
+	sh("git checkout -q " + first)
+	a.run(deploying(project), false, "is older than "+second, "--allow older-commit", "`peer undo`")
+	a.wantCommit(second)
+	staging.run(deploying(stage), true, "is older than "+second)
+
+	sh("git checkout -q -; sed -i s/two/edited/ compose.yaml")
+	a.run(deploying(project), true) // the same commit again
+	amended := sh("git reset -q --soft HEAD~; sed -i s/edited/amended/ compose.yaml; commit")
+	a.run(deploying(project), true)
+	a.wantCommit(amended)
+
+	sh("sed -i s/amended/later/ compose.yaml; commit; git clone -q --depth 1 file://$PWD ../clone; rm -rf .git; mv ../clone/.git .")
+	a.run(deploying(project), true) // a shallow clone lacks the deployed commit
 }
 
 func TestPromotionOfUncommittedWork(t *testing.T) {

@@ -13,13 +13,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/client/up"
-	"shoal/internal/rules/composepod"
 	"shoal/internal/testkit/polling"
 	"shoal/peer/api/apitest"
 )
 
 // The first deployment has the flags that give the stage what version 0.6 gave it without them.
-func TestDeployedStageKeepsResources(t *testing.T) {
+func TestDeployedStageSharesOnlyOnPurpose(t *testing.T) {
 	a := newApp(t)
 	staging := (&app{T: t, namespace: a.namespace + "-staging"}).as("admin", "system:masters")
 	files := map[string]string{"compose.staging.yaml": "services: {web: {}}", "db.env": "DB_PASSWORD=live", "compose.yaml": `
@@ -32,19 +31,15 @@ services: {web: {image: good, pull_policy: never, env_file: db.env, x-shoal: {ur
 	allowed := stage
 	allowed.Allow = []string{"same-url", "shared-resource"}
 	staging.run(deploying(allowed), true, "shares the URL")
-	const marks = "metadata:annotations:" + composepod.InheritedAnnotation
 	template := staging.get("deployments/web", "spec:template")
-
-	staging.run(deploying(stage), true, "warning: services.web.x-shoal.url: stage staging shares the URL", "to compose.staging.yaml")
-	staging.want("deployments/web", marks, "the URL kept.example/\nthe file ./db.env (DB_PASSWORD)")
-	staging.want("deployments/web", "spec:template", template)
-	staging.run(deploying(stage), true, "No changes", "shares the URL")
+	staging.run(deploying(stage), false, "stage staging would share the URL", "to compose.staging.yaml")
 
 	files["compose.staging.yaml"] = `services: {web: {env_file: db.env, x-shoal: {url: "http://kept.example"}}}`
 	a.checkout(files)
-	if out := staging.run(deploying(stage), true); strings.Contains(out, "shares") || strings.Contains(staging.get("deployments/web", marks), "the") {
+	if out := staging.run(deploying(stage), true); strings.Contains(out, "staging shares") {
 		t.Errorf("what the stage's file names is still reported:\n%s", out)
 	}
+	staging.want("deployments/web", "spec:template", template)
 	staging.run(&up.DownCommand{Project: stage}, true)
 	a.run(&up.DownCommand{Project: production}, true)
 }

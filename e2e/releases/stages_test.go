@@ -29,6 +29,11 @@ func (a *app) checkout(files map[string]string) up.Project {
 		apitest.Must(0, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))(a.T)
 	}
 	a.Chdir(dir)
+	return a.flags()
+}
+
+// flags are those of a command in the current directory.
+func (a *app) flags() up.Project {
 	return up.Project{Consent: stdio.Consent{Yes: true}, Flags: connect.Flags{Kubeconfig: apitest.Must(cluster.Kubeconfig())(a.T)}}
 }
 
@@ -69,18 +74,17 @@ func TestFreshClone(t *testing.T) {
 	clone := map[string]string{"compose.yaml": withVariables}
 	project := a.checkout(owner)
 	env := up.EnvFlags{Flags: project.Flags}
-	a.run(deploying(project), true, "warning: services.web.command: the value of API_KEY is stored outside a Secret")
+	a.run(deploying(project), true)
+	if pod := a.get("deployments/web", "spec:template"); strings.Contains(pod, "hunter2") {
+		t.Errorf("the pod shows the secret: %s", pod)
+	}
 
 	a.checkout(clone)
 	a.run(deploying(project), false, "API_KEY, SIGNING, SMTP from .env", "`peer env import`", "--allow unset-variable")
 	a.wantEnvironment(values)
 	inputs := admin.CoreV1().ConfigMaps(a.namespace)
 	apitest.Must(0, inputs.Delete(t.Context(), "shoal.run.inputs."+a.namespace, metav1.DeleteOptions{}))(t) // as version 0.5 left it
-	planning := deploying(project)
-	planning.DryRun = true
-	if out := a.run(planning, true, "there is no env file, and API_KEY, SIGNING, SMTP are not set"); strings.Contains(out, "--allow") {
-		t.Errorf("a release without recorded sources needs consent:\n%s", out)
-	}
+	a.run(deploying(project), false, "there is no env file, and API_KEY, SIGNING, SMTP are not set", "--allow unset-variable")
 
 	a.checkout(owner)
 	a.run(deploying(project), true, "No changes")

@@ -199,7 +199,10 @@ func TestRevisionsRecordTheirGitCommit(t *testing.T) {
 	a.run(&undo.ListCommand{Namespace: a.namespace, Flags: project.Flags}, true, first, second)
 
 	git("2026-01-01", "checkout", "-q", first)
-	a.run(deploying(project), true, "warning: this checkout has commit "+first+", which is older than "+second+" of revision 2")
+	a.run(deploying(project), false, "--allow older-commit")
+	allowed := project
+	allowed.Allow = []string{"older-commit"}
+	a.run(deploying(allowed), true, "warning: this checkout has commit "+first+", which is older than "+second+" of revision 2")
 	a.run(&undo.Command{Namespace: a.namespace, Target: "release/shop", Consent: stdio.Consent{Yes: true}, Flags: project.Flags}, true)
 	wantCommit(second)
 

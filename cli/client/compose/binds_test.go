@@ -103,7 +103,6 @@ container/web: {volumeMounts: [{subPath: data, readOnly: null}]}`,
 	}, {
 		name:    "a volume with a name is not shared",
 		compose: "services: {a: {image: a, volumes: [\"media:/m\"]}}\nvolumes: {media: {name: shared-media}}",
-		remarks: []string{"other projects that name shared-media get a volume of their own"},
 	}})
 }
 

@@ -133,13 +133,36 @@ func (c *converter) mountNamedVolume(s *service, v types.ServiceVolumeConfig) {
 		c.mountDevice(s, key+".driver_opts", volume.DriverOpts, v)
 	default:
 		if volume.Name != c.Project.Name+"_"+v.Source {
-			c.warn(warning.WrongResult, key+".name", "other projects that name %s get a volume of their own; to share it, deploy them to one "+
-				"namespace with -n, and set `external: true` in all but one", id)
+			c.checkSharedVolume(key+".name", id)
 		}
 		c.addClaim(key, Name(id), volumePrefix+id, settings, false)
 		c.addMove(Move{Claim: Name(id), Name: "volume " + volume.Name, Volume: volume.Name})
 		c.mountClaim(s, Name(id), dataDir, v)
 	}
+}
+
+// NewSharedVolumes returns the volumes without a claim that have a name of their own, under which Docker shares them between projects.
+func NewSharedVolumes(project *Project, claims []corev1.PersistentVolumeClaim) (names []string) {
+	for _, key := range project.VolumeNames() {
+		volume := project.Volumes[key]
+		exists := slices.ContainsFunc(claims, func(claim corev1.PersistentVolumeClaim) bool { return claim.Name == Name(volume.Name) })
+		if !bool(volume.External) && volume.Name != project.Name+"_"+key && !exists {
+			names = append(names, volume.Name)
+		}
+	}
+	return names
+}
+
+// checkSharedVolume keeps a project from getting an empty volume where Docker would give it the data of another project.
+func (c *converter) checkSharedVolume(key, name string) {
+	if !slices.Contains(c.Cluster.Storage.Elsewhere, name) || c.claimNamed(Name(name)) != nil {
+		return
+	}
+	c.result.Losses = append(c.result.Losses, Finding{
+		Severity: Warning, Key: key,
+		Message: warning.Accepted.Textf("a project in another namespace has the volume %s, and this one would get an empty one", name),
+		Remedy:  "to share it, deploy this project to that namespace with -n, and name the claim with `external: true`; otherwise remove `name`",
+	})
 }
 
 // mountDevice mounts a volume whose driver_opts are arguments of mount(8).

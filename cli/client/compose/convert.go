@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -42,6 +43,8 @@ type converter struct {
 	// claims are the project's, by name.
 	claims         map[string]*ownClaim
 	volumeDefaults volumeDefaults
+	// shape is the result of hashShape when the Jobs were named.
+	shape string
 	// For 0.7: as07 is set in the conversion with which introduceDefaults compares.
 	as07 bool
 }
@@ -58,6 +61,8 @@ type service struct {
 	name, workload string
 	job, global    bool
 	aliases        []string
+	// For 0.7: former is the service as that version converts it, if introduceDefaults has needed that.
+	former *service
 	// releaseHash is the value of releaseAnnotation, if the service's Job has one.
 	releaseHash string
 
@@ -130,7 +135,10 @@ const (
 func Convert(in Input) *Result {
 	c := convertServices(in, false)
 	c.introduceDefaults(in)
+	c.hideSecrets()
+	c.addEnvironmentTargets(c.shape)
 	c.addWorkloads()
+	c.encryptPasswords()
 	c.fitServiceQuota()
 	c.compareWithParent()
 	c.warnOfLiveDeliveries()
@@ -262,6 +270,15 @@ func (c *converter) warn(class warning.Class, key, format string, args ...any) {
 
 func (c *converter) refuse(key, remedy, format string, args ...any) {
 	c.result.Findings = append(c.result.Findings, Finding{Severity: Refusal, Key: key, Message: fmt.Sprintf(format, args...), Remedy: remedy})
+}
+
+// refuseUnless is refuse for a risk that --allow accepts.
+func (c *converter) refuseUnless(risk, key, remedy, format string, args ...any) {
+	if slices.Contains(c.Allowed, risk) {
+		c.warn(warning.Accepted, key, format, args...)
+	} else {
+		c.refuse(key, remedy+", or pass --allow "+risk, format, args...)
+	}
 }
 
 // Manifest returns an object as JSON, without the empty status that Go's types would add.

@@ -45,8 +45,6 @@ type Workload struct {
 	Nodes []string
 	// DataNode is the node that an earlier conversion or the shard leader has recorded for the host paths.
 	DataNode string
-	// Inherited are the lines of composepod.InheritedAnnotation.
-	Inherited []string
 }
 
 // WorkloadOf describes a deployed object. It reports false for other kinds.
@@ -67,7 +65,6 @@ func WorkloadOf(object runtime.Object) (Workload, bool) {
 		return w, false
 	}
 	recorded := object.(metav1.Object).GetAnnotations()
-	w.Inherited = composepod.Inherited(recorded)
 	w.DataNode = cmp.Or(recorded[hostdata.ComposeNode], recorded[hostdata.Node])
 	return w, true
 }

@@ -147,11 +147,12 @@ func isStrayExtension(pattern tree.Path, key string) bool {
 	return resemblesExtension(key) && (key != extension || extensions[pattern] == nil)
 }
 
-func (c *converter) warnOfStrayExtension(key, name string) {
+// refuseStrayExtension does not ignore the key, which may hold a schedule or a password.
+func (c *converter) refuseStrayExtension(key, name string) {
 	if name == extension {
-		c.warn(warning.WrongResult, key, "ignored: %s belongs at the top level, or directly in a service, a volume or a network", extension)
+		c.refuse(key, "move it to the top level, or directly into a service, a volume or a network", "%s has no effect here", extension)
 	} else {
-		c.warn(warning.WrongResult, key, "ignored: did you mean %s?", extension)
+		c.refuse(key, "rename the key", "this key has no effect; did you mean %s?", extension)
 	}
 }
 

@@ -125,11 +125,6 @@ Secret/web-users-*: {text: {auth: "anna:{SSHA}*"}}`,
 		{name: "an empty key", compose: login(`"${UNSET}"`), refusals: []string{"write a mapping with the keys user, password"}},
 		{name: "a colon", compose: login(`{user: "a:b", password: c}`), refusals: []string{"basic_auth.user"}},
 		{name: "no URL", compose: webWith("basic_auth: {user: a, password: b}"), refusals: []string{"the password has no URL"}},
-		{
-			name:    "ways around it",
-			compose: `services: {web: {image: a, ports: ["81:80"], x-shoal: {url: "http://a.example", basic_auth: {user: a, password: b}}}}`,
-			remarks: []string{"unencrypted", "not the service's published ports"},
-		},
 	})
 	for _, auth := range []string{"{user: a, password: 98765}", "a:98765"} {
 		if err := fmt.Sprint(example{compose: login(auth)}.convert(t).Err()); !strings.Contains(err, "basic_auth") || strings.Contains(err, "98765") {

@@ -3,6 +3,7 @@ package compose
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 
 	"shoal/internal/rules/annotations"
 	"shoal/internal/warning"
+	"shoal/peer/apps/release/variables"
 )
 
 // contentKey is the key of a Secret that holds one file.
@@ -66,8 +68,17 @@ func (c *converter) mountFileObject(s *service, section string, use types.FileRe
 		mode = int32(*use.Mode & 0o555)
 	}
 	if strings.Trim(use.UID+use.GID, "0") != "" {
-		mode |= mode>>3 | mode>>6
-		c.warn(warning.Exposure, s.key(section), "uid and gid are ignored: %s belongs to root, and every user of the container can read it", target)
+		widened := mode | mode>>3 | mode>>6
+		// Docker Compose mounts a file as it is, and applies these keys only to what it writes itself.
+		isFile := object.File != "" || bool(object.External) || object.Environment == variables.OfSecret(use.Source)
+		if mode&0o004 == 0 && !isFile {
+			c.refuse(s.key(section), fmt.Sprintf("write `mode: %#o`, with which every user of the container can read it", widened),
+				"%s cannot be kept from other users, because uid and gid have no equivalent and the file belongs to root", target)
+		} else {
+			c.warn(warning.Ignored, s.key(section), "uid and gid are ignored: %s belongs to root, and every user of the container can read it",
+				target)
+		}
+		mode = widened
 	}
 	_, isSet := c.Project.Environment[object.Environment]
 	switch {

@@ -112,7 +112,8 @@ func (c *converter) addRoute(s *service, key string, r route) {
 			}
 			ingress.Spec.TLS = append(ingress.Spec.TLS, tls)
 		}
-		c.publicURLs = append(c.publicURLs, publicURL{site: site{host: host, path: r.path, tls: r.tls}, service: s, key: key, route: r, match: match})
+		at := site{host: host, path: r.path, tls: r.tls || r.selfSigned}
+		c.publicURLs = append(c.publicURLs, publicURL{site: at, service: s, key: key, route: r, match: match})
 	}
 	c.add(key, networkingv1.SchemeGroupVersion, ingress)
 }

@@ -58,9 +58,17 @@ type Project struct {
 	Proxies []string
 	// Certificates lists the files in the local directories that are mounted at CertificateDir, by absolute path. It has no empty directory.
 	Certificates map[string][]string
+	// Skipped are the services of --skip.
+	Skipped []string
+	// Confidential has the variables that seem to be secrets, for the keys of services that become part of their pods. Its keys are paths such as
+	// "services.web.command".
+	Confidential map[string][]Variable
 	// Preview is nil unless the project is deployed as one.
 	Preview *Preview
 }
+
+// Variable is a variable of the Compose files.
+type Variable struct{ Name, Value string }
 
 // PathKind is what a local path leads to.
 type PathKind int
@@ -201,6 +209,8 @@ type Input struct {
 	Salt []byte
 	// TimeoutSeconds is how long the release waits for its workloads. Deployments wait at least as long.
 	TimeoutSeconds int32
+	// Allowed are the values of --allow.
+	Allowed []string
 	// MayMigrate turns a change to a replicated class into one of Result.Migrations. Otherwise it is refused.
 	MayMigrate bool
 	// MayDisplace accepts a new host port that takes the traffic of the gateway or of another project's Service, and a new URL whose port such

@@ -12,9 +12,8 @@ import (
 // project is added after this step. TestUnchangedProjectsStayUnchanged checks that.
 func (c *converter) nameJobs() {
 	current := c.hashRelease(c.result.Objects, wholePod)
-	shape := c.hashShape()
-	withoutFiles := variables.JobHash(c.Salt, shape, sortedKeys(c.result.SecretSources))
-	c.addEnvironmentTargets(shape)
+	c.shape = c.hashShape()
+	withoutFiles := variables.JobHash(c.Salt, c.shape, sortedKeys(c.result.SecretSources))
 	for _, s := range c.services {
 		if !s.job || s.isScheduled() {
 			continue
@@ -32,6 +31,20 @@ func (c *converter) nameJobs() {
 			case old.ReleaseHash == withoutFiles: // `peer env set --deploy` has run the Job for this release
 				s.workload = old.JobName
 				s.releaseHash = withoutFiles
+			}
+		}
+	}
+}
+
+// keepJobsOfVariables keeps the Jobs that `peer env set --deploy` has run for the release with its present Secrets.
+func (c *converter) keepJobsOfVariables() {
+	hash := variables.JobHash(c.Salt, c.shape, sortedKeys(c.result.SecretSources))
+	for _, s := range c.services {
+		if old := s.deployed; s.job && !s.isScheduled() && old != nil && old.ReleaseHash == hash && s.workload != old.JobName {
+			s.workload = old.JobName
+			s.releaseHash = hash
+			if s.former != nil && !old.hasMountsOf(&s.pod) {
+				s.usePodOf(s.former)
 			}
 		}
 	}

@@ -247,7 +247,7 @@ func (c *converter) checkKeys() {
 		key := strings.ReplaceAll(path.String(), ".[]", "")
 		switch r := ruleOf(path); {
 		case strings.HasPrefix(path.Last(), "x-"):
-			c.warnOfStrayExtension(key, path.Last())
+			c.refuseStrayExtension(key, path.Last())
 		case r.verdict == warned:
 			c.warn(warning.Ignored, key, "ignored: %s", r.reason)
 		default:

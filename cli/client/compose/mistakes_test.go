@@ -41,16 +41,16 @@ func TestConvertFindsCRLFScriptsAndPeerPorts(t *testing.T) {
 }
 
 func TestConvertFindsStrayExtensions(t *testing.T) {
-	const meant = ": ignored: did you mean x-shoal?"
+	const meant = ": this key has no effect; did you mean x-shoal?"
 	for project, want := range map[string]string{
 		"services: {a: {image: a, x-shaol: {job: true}}}":                                 "services.a.x-shaol" + meant,
 		"services: {a: {image: a}}\nx-Shoal: {volumes: {class: replicated}}":              "x-Shoal" + meant,
 		"services: {a: {image: a, volumes: ['db:/v']}}\nvolumes: {db: {x-shol: {a: b}}}":  "volumes.db.x-shol" + meant,
-		"services: {a: {image: a, deploy: {x-shoal: {host: a}}}}":                         "services.a.deploy.x-shoal: ignored: x-shoal belongs",
+		"services: {a: {image: a, deploy: {x-shoal: {host: a}}}}":                         "services.a.deploy.x-shoal: x-shoal has no effect here",
 		"services: {x-shaol: {image: a, x-shoal: {job: true}, environment: [x-shaol=a]}}": "",
 		"services: {a: {image: a}}\nx-shell: a\nx-school: a\nx-shoal-defaults: a":         "",
 	} {
-		got := fmt.Sprint(example{compose: project}.convert(t).Findings)
+		got := fmt.Sprint(example{compose: project}.convert(t).Err())
 		if !strings.Contains(got, want) || want == "" && strings.Contains(got, "x-shoal") {
 			t.Errorf("%s: want %q in %s", project, want, got)
 		}

@@ -64,7 +64,8 @@ func (c *converter) introduceDefaults(in Input) {
 	}
 	former := convertServices(in, true)
 	for i, s := range c.services {
-		switch old := former.services[i]; {
+		s.former = former.services[i]
+		switch old := s.former; {
 		case s.deployed == nil:
 		case s.isScheduled():
 			if s.isRenewed(old) {

@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
-
-	"shoal/internal/warning"
 )
 
 // The variables, labels and files of https://github.com/nginx-proxy/nginx-proxy are those that its template nginx.tmpl reads.
@@ -42,7 +40,7 @@ func (c *converter) nginxProxyRoutes(proxies []proxy, services []*service) (rout
 	if len(services) == 0 {
 		return nil
 	}
-	c.warnOfUnchecked(proxies, "nginx-proxy")
+	c.noteUnchecked(proxies, "nginx-proxy")
 	settings := c.readNginxProxies(proxies)
 	byHost := map[string][]types.Mapping{}
 	for _, s := range c.services {
@@ -163,8 +161,8 @@ func opaqueNginxParts(p proxy) []string {
 	return parts
 }
 
-// certificateFiles returns the names in a proxy's CertificateDir, and the mounts that hide them. The directory of a companion has what the
-// companion has ordered, unless somebody has added a file.
+// certificateFiles returns the names in a proxy's CertificateDir, and the mounts that hide them. A named volume has what a companion has
+// ordered. A directory of the host is where users put a client CA.
 func (c *converter) certificateFiles(p proxy, hasCompanion bool) (files, opaque []string) {
 	for _, secret := range p.Secrets {
 		if path.Dir(secret.Target) == CertificateDir {
@@ -179,11 +177,8 @@ func (c *converter) certificateFiles(p proxy, hasCompanion bool) (files, opaque 
 		case target != CertificateDir || v.Source == "":
 		case known:
 			files = append(files, listed...)
-		case !hasCompanion:
+		case !hasCompanion || v.Type != types.VolumeTypeVolume:
 			opaque = append(opaque, CertificateDir+" (its files are not on this machine)")
-		default:
-			c.warn(warning.Exposure, IngressKey, "the files in %s of %s are not on this machine: if one is named ca.crt or HOST.ca.crt, the proxy "+
-				"demands client certificates, and the Ingresses do not", CertificateDir, p.Name)
 		}
 	}
 	return files, opaque

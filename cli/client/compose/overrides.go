@@ -18,6 +18,8 @@ import (
 // origin is the place in the Compose files that an external resource comes from.
 type origin struct {
 	inherited
+	// service is nil for a network.
+	service *service
 	// fields are the keys of Parent.Named that can name the resource, with all keys below them.
 	fields []string
 	// names reports whether a value of those keys does.

@@ -3,11 +3,7 @@ package compose
 import (
 	"fmt"
 	"slices"
-	"strings"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"shoal/internal/rules/composepod"
 	"shoal/internal/warning"
 )
 
@@ -16,6 +12,9 @@ const (
 	RiskSameURL        = "same-url"
 	RiskSharedResource = "shared-resource"
 )
+
+// RiskLostName is the value of --allow by which a deployed stage gives its names on a shared network up.
+const RiskLostName = "lost-name"
 
 // Parent is the project of a stage or a preview without that stage, usually production. Compose merges the stage's file over the project's,
 // so the stage inherits whatever its file leaves out. The conversion refuses the external resources among that.
@@ -37,10 +36,6 @@ type Parent struct {
 	// Workloads and Secrets are the parent's in the cluster, as far as the user may read them.
 	Workloads []Workload
 	Secrets   SecretData
-	// StageSecrets are those of the deployed stage.
-	StageSecrets SecretData
-	// Allowed are the values of --allow.
-	Allowed []string
 }
 
 // Override has the two lines of which the stage's file needs one: Own replaces an inherited resource, and Share names it.
@@ -49,12 +44,8 @@ type Override struct{ Own, Share string }
 // inherited is something of the parent that the stage's file does not mention.
 type inherited struct {
 	Override
-	// service is nil for a network.
-	service   *service
 	key, what string
 	risk      string
-	// deployed is set if the stage has it already.
-	deployed bool
 }
 
 // compareWithParent follows nameJobs, because its annotations must not rename a Job.
@@ -86,7 +77,6 @@ func (c *converter) checkExternals(ofParent []Object) {
 		inCluster = append(inCluster, c.Parent.Workloads[i].externals()...)
 	}
 	all := slices.Concat(inFiles, inCluster)
-	deployed := c.deployedExternals()
 	for _, object := range c.result.Objects {
 		for _, own := range externalsOf(object.Object, c.Cluster.AddressPool) {
 			if !slices.ContainsFunc(all, own.equals) || own.isInCluster() && c.Parent.Elsewhere {
@@ -97,40 +87,12 @@ func (c *converter) checkExternals(ofParent []Object) {
 				continue
 			}
 			found := origin.inherited
-			found.deployed = slices.ContainsFunc(deployed, func(old external) bool {
-				return own.equals(old) && (own.readOnly || !old.readOnly) && slices.ContainsFunc(all, old.equals)
-			})
 			if own.kind == externalPort && c.MayDisplace {
 				found.risk = RiskTakenPort
 			}
-			if own.readOnly && !slices.ContainsFunc(all, func(other external) bool { return writesTo(other, own) }) {
-				c.warn(warning.Exposure, found.key, "stage %s reads %s, as project %s does; %s", c.Parent.Stage, own, c.Parent.Name,
-					c.Parent.remedy(found.Override))
-			} else {
-				c.reportInherited(found)
-			}
+			c.reportInherited(found, "would share "+found.what+" with project "+c.Parent.Name)
 		}
 	}
-}
-
-// writesTo reports whether a mount can write what another one reads. A monitor's mount of / does not count.
-func writesTo(writer, reader external) bool {
-	return writer.kind == reader.kind && !writer.readOnly && overlap(hostPathPrefix+writer.id, hostPathPrefix+reader.id)
-}
-
-func (c *converter) deployedExternals() (found []external) {
-	for i := range c.Cluster.Workloads {
-		found = append(found, c.Cluster.Workloads[i].externals()...)
-	}
-	for i := range c.Cluster.OwnIngresses {
-		found = append(found, externalsOf(&c.Cluster.OwnIngresses[i], false)...)
-	}
-	for i, service := range c.Cluster.NamespaceServices {
-		if service.Labels[ProjectLabel] == c.release {
-			found = append(found, externalsOf(&c.Cluster.NamespaceServices[i], false)...)
-		}
-	}
-	return found
 }
 
 func (p *Parent) remedy(lines Override) string {
@@ -145,31 +107,11 @@ func (c *converter) subject() string {
 	return "stage " + c.Parent.Stage
 }
 
-// reportInherited refuses what is new. What is deployed stays, with a warning and a problem in the cluster's status.
-func (c *converter) reportInherited(found inherited) {
-	p := c.Parent
-	switch {
-	case slices.Contains(p.Allowed, found.risk):
-		c.warn(warning.Accepted, found.key, "%s shares %s with project %s", c.subject(), found.what, p.Name)
-	case found.deployed:
-		c.warn(warning.Exposure, found.key, "%s shares %s with project %s; %s", c.subject(), found.what, p.Name, p.remedy(found.Override))
-		c.markInherited(found.service, found.what)
-	default:
-		remedy := p.remedy(found.Override) + ", or pass --allow " + found.risk
-		c.refuse(found.key, remedy, "%s would share %s with project %s", c.subject(), found.what, p.Name)
-	}
-}
-
-// markInherited adds a line to the annotation of a service's workload, or of the first workload for nil. That restarts no pod.
-func (c *converter) markInherited(s *service, what string) {
-	for _, object := range c.result.Objects {
-		meta := object.Object.(metav1.Object)
-		if _, is := WorkloadOf(object.Object); !is || s != nil && meta.GetLabels()[ServiceLabel] != s.name {
-			continue
-		}
-		all := meta.GetAnnotations()
-		lines := slices.Sorted(slices.Values(append(composepod.Inherited(all), what)))
-		all[composepod.InheritedAnnotation] = strings.Join(slices.Compact(lines), "\n")
-		return
+// reportInherited refuses it also if the stage is deployed with it. what follows the stage's name.
+func (c *converter) reportInherited(found inherited, what string) {
+	if slices.Contains(c.Allowed, found.risk) {
+		c.warn(warning.Accepted, found.key, "%s shares %s with project %s", c.subject(), found.what, c.Parent.Name)
+	} else {
+		c.refuse(found.key, c.Parent.remedy(found.Override)+", or pass --allow "+found.risk, "%s %s", c.subject(), what)
 	}
 }

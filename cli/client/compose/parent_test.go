@@ -72,9 +72,9 @@ func (s staged) input(t *testing.T) compose.Input {
 		t.Fatal(err, warnings)
 	}
 	in := compose.Input{Project: project, Parent: parent, Cluster: s.cluster}
-	parent.Allowed = s.allowed
+	in.Allowed = s.allowed
 	parent.Workloads, parent.Secrets, _, _ = contentsOf(s.production)
-	in.Cluster.Workloads, parent.StageSecrets, in.Cluster.OwnIngresses, in.Cluster.NamespaceServices = contentsOf(s.deployed)
+	in.Cluster.Workloads, _, in.Cluster.OwnIngresses, in.Cluster.NamespaceServices = contentsOf(s.deployed)
 	return in
 }
 
@@ -98,7 +98,7 @@ func contentsOf(release *compose.Result) (w []compose.Workload, d compose.Secret
 // outcome is what the comparison with the parent says.
 type outcome struct {
 	*compose.Result
-	// verdict is "", "warned", "marked" for a problem in the status, or "refused".
+	// verdict is "", "warned" or "refused".
 	verdict, text string
 }
 
@@ -111,9 +111,6 @@ func (s staged) want(t *testing.T, verdict string, texts ...string) outcome {
 			o.text += f.String() + "\n"
 			o.verdict = map[compose.Severity]string{compose.Warning: "warned", compose.Refusal: "refused"}[f.Severity]
 		}
-	}
-	if workloads, _, _, _ := contentsOf(o.Result); slices.ContainsFunc(workloads, func(w compose.Workload) bool { return len(w.Inherited) > 0 }) {
-		o.verdict = strings.Replace(o.verdict, "warned", "marked", 1)
 	}
 	if o.verdict != verdict || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(o.text, text) }) {
 		t.Errorf("with %q, the stage is %q, want %q with %q:\n%s", s.own, o.verdict, verdict, texts, o.text)
@@ -179,7 +176,8 @@ func TestStageInheritsNoExternal(t *testing.T) {
 
 			s.deployed = s.asOf06(t)
 			s.production = s.asProduction(t)
-			wantSamePods(t, s.deployed, s.want(t, "marked", "shares "+want, own).Result)
+			s.want(t, "refused", "would share "+want, own)
+			wantSamePods(t, s.deployed, s.with(share).want(t, "").Result)
 		})
 	}
 	for field := range strings.FieldsSeq(strings.Join(slices.Collect(maps.Values(classifiedFields)), " ")) {
@@ -223,7 +221,7 @@ func TestStageComparison(t *testing.T) {
 			"refused", "services.db.volumes"},
 		"extends":            {staged{compose: data, own: "services: {db: {extends: {file: compose.yaml, service: db}}}"}, "refused", "/srv/db"},
 		"files of each node": {staged{compose: `services: {a: {image: a, volumes: ["/etc/localtime:/etc/localtime", "/dev/dri:/dev/dri"]}}`}, "", ""},
-		"nobody writes":      {staged{compose: `services: {a: {image: a, volumes: ["/srv/media:/media:ro"]}}`}, "warned", "reads the host path"},
+		"nobody writes":      {staged{compose: `services: {a: {image: a, volumes: ["/srv/media:/media:ro"]}}`}, "refused", "path /srv/media"},
 		"production writes": {staged{
 			compose: `services: {a: {image: a, volumes: ["/srv/db:/db:ro"]}, b: {image: a, volumes: ["/srv/db/rows:/rows"]}}`,
 			own:     `services: {b: {volumes: ["/srv/other:/rows"]}}`,
@@ -274,7 +272,7 @@ func TestStageSecretFiles(t *testing.T) {
 				s := staged{compose: withSeed + text, options: options, ignored: "*.key", files: map[string]string{
 					"live.key": "BUCKET=live", "common.env": "LOG=info", "live.staging.key": "BUCKET=test", "live.preview.key": "BUCKET=test",
 				}}
-				s.want(t, "warned", "gets ./live.key")
+				s.want(t, map[bool]string{true: "", false: "refused"}[name == "env_file"]) // a bucket's name is no secret
 				s.production = s.asProduction(t)
 				own, share := s.want(t, "refused", "services.web."+name+": ", "would share the file ./live.key").lines(t)
 				all := fmt.Sprint(view(t, s.with(own).want(t, "").Result))
@@ -283,14 +281,13 @@ func TestStageSecretFiles(t *testing.T) {
 				}
 				s.with(share).want(t, "")
 
-				kept := s
-				kept.deployed = s.asOf06(t)
-				kept.deployed = kept.want(t, "marked").Result
-				kept.production = nil // a pipeline that cannot read production
-				kept.want(t, "marked")
+				s.deployed = s.asOf06(t)
+				s.want(t, "refused")
 
-				s.files["live.key"] = "BUCKET=generated"
-				s.want(t, "warned", "gets ./live.key")
+				s.files["live.key"] = "API_KEY=generated"
+				s.want(t, "refused", "would get the file ./live.key", "--allow shared-resource")
+				s.allowed = []string{"shared-resource"} // a pipeline has generated the file
+				s.want(t, "warned")
 			})
 		}
 	}
@@ -308,7 +305,9 @@ func TestStageEnvFiles(t *testing.T) {
 	s.files[".env.production"] = "S3_BUCKET=renamed\nDB_PASSWORD=old"
 	s.want(t, "refused")
 	s.files[".env.production"] = "S3_BUCKET=live\nDB_PASSWORD=generated"
-	s.want(t, "warned")
+	s.want(t, "")
+	s.files[".env.production"] = "S3_BUCKET=live\nS3_SECRET=generated"
+	s.want(t, "refused", "(S3_BUCKET, S3_SECRET)")
 	s.files[".env.production"] = "DB_PASSWORD=old"
 	s.want(t, "")
 }
@@ -364,7 +363,10 @@ func TestStageReservesNames(t *testing.T) {
 	wantReserved(s, "", "[blog]")
 	wantReserved(s.with("services: {blog: {networks: {default: {aliases: [blog]}}}}"), "", "[]")
 	s.deployed = s.asOf06(t)
-	wantReserved(s, "marked", "[]")
+	s.want(t, "refused", "loses the name blog", "aliases: [blog]", "--allow lost-name")
+	allowed := s
+	allowed.allowed = []string{"lost-name"}
+	wantReserved(allowed, "warned", "[blog]")
 	s.production = example{compose: s.compose, options: s.options}.convert(t)
 	s.deployed = wantReserved(s, "", "[blog debug]").Result
 	s.production = nil

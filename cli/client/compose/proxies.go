@@ -26,7 +26,7 @@ type projectExtension struct {
 	Ingress string         `json:"ingress" enum:"labels" help:"Convert the routes of Traefik or nginx-proxy, and leave the proxy out."`
 	Volumes volumeDefaults `json:"volumes" help:"Defaults for all claims of the project."`
 
-	RefuseOlderCommit bool `json:"refuse_older_commit" help:"Deploying an older Git commit than the deployed one needs --allow older-commit."`
+	RefuseOlderCommit bool `json:"refuse_older_commit" help:"Refuse a checkout without the deployed commit also in a stage, and after a rebase."`
 }
 
 const (
@@ -101,7 +101,7 @@ func ReplacedProxies(project *types.Project) (names []string) {
 type proxy struct {
 	types.ServiceConfig
 	env types.Mapping
-	// checked is false for a proxy that --skip or a profile leaves out. That is how users accept what the conversion does not understand.
+	// checked is false for a proxy that --skip or a profile leaves out. --skip is how users accept what the conversion does not understand.
 	checked bool
 }
 
@@ -228,16 +228,19 @@ type proxyRoute struct {
 // planProxyRoutes converts what Traefik and nginx-proxy would read from the services. A proxy decides between the routes of all services, so
 // this precedes the conversion of each.
 func (c *converter) planProxyRoutes() {
+	traefiks, nginxes := c.proxiesOf(traefikProxy), c.proxiesOf(nginxProxy)
+	for _, s := range c.services {
+		c.checkReplacedRoutes(s, traefiks, nginxes)
+	}
 	if !c.fromLabels {
 		return
 	}
-	traefiks, nginxes := c.proxiesOf(traefikProxy), c.proxiesOf(nginxProxy)
 	var labeled, virtual []*service
 	for _, s := range c.services {
 		hasLabels, hasHost := len(traefikLabels(s.ServiceConfig)) > 0, s.Environment.ToMapping()["VIRTUAL_HOST"] != ""
 		switch {
 		case s.hasURL() && (hasLabels || hasHost):
-			c.warn(warning.Exposure, s.key(extension+".url"), "replaces the proxy's routes of this service, with their logins and allowlists")
+			c.note(s.key(extension+".url"), "replaces the proxy's routes of this service")
 			continue
 		case s.job:
 			continue
@@ -251,21 +254,23 @@ func (c *converter) planProxyRoutes() {
 		}
 	}
 	routes := c.traefikRoutes(traefiks, labeled)
+	c.checkDisabled(traefiks, func(c *converter, as []proxy) { c.traefikRoutes(as, labeled) })
 	virtual = slices.DeleteFunc(virtual, func(s *service) bool {
 		return slices.ContainsFunc(routes, func(r *proxyRoute) bool { return r.service == s })
 	})
 	routes = append(routes, c.nginxProxyRoutes(nginxes, virtual)...)
+	c.checkDisabled(nginxes, func(c *converter, as []proxy) { c.nginxProxyRoutes(as, virtual) })
 	writeExpressions(routes)
 	for _, r := range routes {
 		r.service.routes = append(r.service.routes, r)
 	}
 }
 
-// warnOfUnchecked says that routes are public without the settings of a proxy.
-func (c *converter) warnOfUnchecked(proxies []proxy, product string) {
+// noteUnchecked says that routes are public without the settings of a proxy that the user has skipped, or that is in another project.
+func (c *converter) noteUnchecked(proxies []proxy, product string) {
 	if !areChecked(proxies) {
-		c.warn(warning.Exposure, IngressKey,
-			"%s is not among the enabled services, so its own ports, logins and configuration files restrict none of the routes", product)
+		c.note(IngressKey, "%s is not among the enabled services, so its own ports, logins and configuration files restrict none of the routes",
+			product)
 	}
 }
 

@@ -263,7 +263,11 @@ services:
 		},
 		{
 			name: "a companion's volume", compose: variable(mount("named:/etc/nginx/certs"), "ACME_HOST=www.a.example") + companion,
-			remarks: []string{"the proxy demands client certificates, and the Ingresses do not"}, want: forced,
+			want: forced,
+		},
+		{
+			name: "a companion's directory", compose: variable(mount("/srv/certs:/etc/nginx/certs"), "ACME_HOST=www.a.example") + companion,
+			refusals: []string{"its files are not on this machine"},
 		},
 		{
 			name: "a client CA", compose: certs + companion, files: map[string]string{"certs/www.a.example.ca.crt": ""},

@@ -30,6 +30,8 @@ type route struct {
 	port       int32
 	// tls asks for a certificate, and redirects to HTTPS when there is one. tlsOnly redirects in any case.
 	tls, tlsOnly bool
+	// selfSigned is set for a route without tls that is served only over HTTPS all the same. See encryptPasswords.
+	selfSigned bool
 	// usesDefaultCertificate leaves out the Secret of each hostname.
 	usesDefaultCertificate bool
 	// redirect, if set, is the scheme and hostname to which all requests are redirected.

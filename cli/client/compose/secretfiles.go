@@ -9,7 +9,7 @@ import (
 )
 
 // SecretFile is a local file outside version control that a service has both in a stage and in its parent. A pipeline may have generated the
-// file for the stage, so only its content can prove that it is the parent's.
+// file for the stage, but only its user can say so.
 type SecretFile struct {
 	Override
 	// Service is the name in the Compose file, and Key is the service's key that names the file.
@@ -21,6 +21,8 @@ type SecretFile struct {
 	// Variables are those of an env file, and Inherited names the ones that nothing overrides.
 	Variables map[string]string
 	Inherited []string
+	// Harmless is set for an env file if none of Inherited seems to be a secret.
+	Harmless bool
 	// Proofs are sets of variables. The file is the parent's if the parent has the values of one set.
 	Proofs [][]string
 }
@@ -54,21 +56,18 @@ func (c *converter) checkSecretFile(file SecretFile) {
 	if s == nil {
 		return
 	}
-	found := inherited{Override: file.Override, service: s, key: s.key(file.Key), what: "the file " + file.Name, risk: RiskSharedResource}
+	found := inherited{Override: file.Override, key: s.key(file.Key), what: "the file " + file.Name, risk: RiskSharedResource}
 	if len(file.Inherited) > 0 {
 		found.what += " (" + strings.Join(file.Inherited, ", ") + ")"
 	}
-	found.deployed = p.StageSecrets.hasContent(file.Content) || p.StageSecrets.hasVariables(file.Variables, file.Inherited)
 	isParents := p.Secrets.hasContent(file.Content) ||
 		slices.ContainsFunc(file.Proofs, func(names []string) bool { return p.Secrets.hasVariables(file.Variables, names) })
-	// A user who cannot read the parent's Secrets keeps what another user has found.
-	wasFound := len(p.Secrets) == 0 && found.deployed && s.deployed != nil && slices.Contains(s.deployed.Inherited, found.what)
-	if isParents || wasFound {
-		c.reportInherited(found)
-		return
+	switch {
+	case isParents:
+		c.reportInherited(found, "would share "+found.what+" with project "+p.Name)
+	case !file.Harmless:
+		c.reportInherited(found, "would get "+found.what+", which Git does not track, and which may have the secrets of project "+p.Name)
 	}
-	c.warn(warning.Exposure, found.key, "%s gets %s, which project %s uses too, and which Git does not track; if that has the project's secrets, "+
-		"add `%s` to %s; otherwise add `%s`", c.subject(), strings.TrimPrefix(found.what, "the file "), p.Name, file.Own, p.File, file.Share)
 }
 
 // withholdMoves keeps --copy-data from copying a directory as a whole if the stage must not get all of its files.

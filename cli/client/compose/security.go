@@ -10,7 +10,6 @@ import (
 
 	"shoal/internal/rules/annotations"
 	"shoal/internal/safesysctl"
-	"shoal/internal/warning"
 )
 
 func (c *converter) convertSecurity(s *service) {
@@ -109,7 +108,7 @@ func (c *converter) convertSecurityOption(s *service, option string, container *
 	switch {
 	case name == "no-new-privileges" && value == "false":
 	case name == "no-new-privileges" && s.Privileged:
-		c.warn(warning.Exposure, s.key("security_opt"), "ignored: no-new-privileges cannot be combined with privileged")
+		c.refuse(s.key("security_opt"), "remove one of them", "no-new-privileges cannot be combined with privileged")
 	case name == "no-new-privileges":
 		container.AllowPrivilegeEscalation = new(false)
 	case name == "seccomp" && value == "unconfined":

@@ -1,15 +1,24 @@
 package compose
 
 import (
+	"cmp"
 	"crypto/sha1"
 	"encoding/base64"
 	"fmt"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
 	"unicode"
 
-	"shoal/internal/warning"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+)
+
+// The values of --allow for what weakens a password or an allowlist.
+const (
+	RiskPlainPassword = "plain-password"
+	RiskUnprotected   = "unprotected"
 )
 
 // basicAuth is x-shoal.basic_auth of a service.
@@ -19,7 +28,7 @@ type basicAuth struct {
 }
 
 // requirePassword applies x-shoal.basic_auth to the route of x-shoal.url.
-func (c *converter) requirePassword(s *service, r *route) {
+func (c *converter) requirePassword(s *service, r *route, isAuto bool) {
 	auth, key := s.shoal.BasicAuth, s.key(extension+".basic_auth")
 	if auth == nil {
 		return
@@ -32,13 +41,50 @@ func (c *converter) requirePassword(s *service, r *route) {
 	sum := sha1.Sum([]byte(string(auth.Password) + salt))
 	r.users = auth.User + ":{SSHA}" + base64.StdEncoding.EncodeToString(append(sum[:], salt...)) + "\n"
 	r.options["auth-type"] = "basic"
-	if !r.tls {
-		c.warn(warning.Exposure, key, "browsers send the password unencrypted, because the URL begins with http://")
+	// The user has not chosen the scheme of a generated URL.
+	r.selfSigned = !r.tls && isAuto
+	if !r.tls && !isAuto {
+		c.refuseUnless(RiskPlainPassword, key, "write the URL with https://",
+			"browsers send the password unencrypted, because the URL begins with http://")
 	}
-	if len(s.public) > 0 || len(s.container.Ports) > 0 || s.pod.Spec.HostNetwork {
-		c.warn(warning.Exposure, key, "the password protects only the URL, not the service's published ports")
+	c.checkBypass(s, r.port)
+}
+
+// checkBypass refuses the published ports that lead around a password. Another port than the URL's may serve something else, such as SSH.
+// An address then says that it is meant to be public.
+func (c *converter) checkBypass(s *service, target int32) {
+	if s.pod.Spec.HostNetwork {
+		c.refuseUnless(RiskUnprotected, s.key("network_mode"), "remove network_mode",
+			"basic_auth protects only the URL, and the service's ports are open on its node")
+	}
+	if len(s.public)+len(s.container.Ports) == 0 {
+		return
+	}
+	for _, port := range s.Ports {
+		address, _ := netip.ParseAddr(strings.Trim(port.HostIP, "[]")) // publish has checked it
+		isURLs := int32(port.Target) == target && protocolOf(port.Protocol) == corev1.ProtocolTCP
+		if address.IsLoopback() || cmp.Or(port.Published, "0") == "0" || !isURLs && port.HostIP != "" {
+			continue
+		}
+		remedy := fmt.Sprintf("remove the port, or write 127.0.0.1:%s:%d", port.Published, port.Target)
+		if !isURLs {
+			remedy += "; if it needs no password, write 0.0.0.0 as its address"
+		}
+		c.refuseUnless(RiskUnprotected, s.key("ports"), remedy, "basic_auth protects only the URL, and not the published port %s", port.Published)
 	}
 }
+
+// encryptPasswords serves the generated URLs that have a password over HTTPS, with the gateway's own certificate. It follows nameJobs.
+func (c *converter) encryptPasswords() {
+	for _, u := range c.publicURLs {
+		if ingress, is := c.added["Ingress/"+u.route.name].Object.(*networkingv1.Ingress); is && u.route.selfSigned {
+			ingress.Spec.TLS = append(ingress.Spec.TLS, networkingv1.IngressTLS{Hosts: []string{u.host}})
+			ingress.Annotations[forceHTTPS] = "true"
+		}
+	}
+}
+
+const forceHTTPS = nginxPrefix + "force-ssl-redirect"
 
 // The options of a route with sticky sessions.
 const (

@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/networks"
-	"shoal/internal/warning"
 )
 
 func membershipOf(service *corev1.Service) (m networks.Membership) {
@@ -61,9 +60,10 @@ func (c *converter) reservedNames(key string, m, old networks.Membership, ofPare
 		case old.Offers[name] != "" && !wasReserved && len(c.Parent.Workloads) == 0:
 			// The parent may never be deployed, and the name may lead to a stage called production.
 			alias := ServiceLine(s.Name, "networks", fmt.Sprintf("{%s: {aliases: [%s]}}", strings.TrimPrefix(key, "networks."), name))
-			c.warn(warning.Exposure, key, "other projects reach stage %s as %s while project %s is down; deploy the stage while that project runs, "+
-				"as a user who may view it; to keep the name on purpose, add `%s` to %s", c.Parent.Stage, name, c.Parent.Name, alias, c.Parent.File)
-			c.markInherited(s, "the name "+name+" on the shared network "+m.Network)
+			c.refuseUnless(RiskLostName, key, fmt.Sprintf("to keep the name on purpose, add `%s` to %s; to give it up, deploy the stage while "+
+				"that project runs, as a user who may view it", alias, c.Parent.File),
+				"stage %s loses the name %s, by which other projects reach it while project %s is down", c.Parent.Stage, name, c.Parent.Name)
+			fallthrough
 		default:
 			reserved = append(reserved, name)
 		}

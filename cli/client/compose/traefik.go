@@ -112,7 +112,7 @@ func (c *converter) traefikRoutes(proxies []proxy, services []*service) (routes 
 	if len(services) == 0 {
 		return nil
 	}
-	c.warnOfUnchecked(proxies, "Traefik")
+	c.noteUnchecked(proxies, "Traefik")
 	if t.checked && len(proxies) > 1 {
 		c.refuseRoutes(IngressKey, "leave out the one that is not public with --skip, and its services too",
 			"%s and %s are both Traefik, and may differ in who reaches them", proxies[0].Name, t.Name)

@@ -121,6 +121,10 @@ func (c *converter) checkGateways(u publicURL) bool {
 
 // checkCertificate says where the certificate comes from. Nobody creates one by hand for each preview, so a preview gets no such advice.
 func (c *converter) checkCertificate(u publicURL) bool {
+	if u.route.selfSigned {
+		c.note(u.key, "%s has a password, so it is served only over HTTPS; browsers warn of its certificate until the cluster has one for it", u.host)
+		return true
+	}
 	if !u.tls || c.Project.Preview != nil {
 		return true
 	}

@@ -196,7 +196,7 @@ func (c *converter) deployedSite(label string) (site, bool) {
 	for _, ingress := range c.Cluster.OwnIngresses {
 		for _, rule := range ingress.Spec.Rules {
 			if strings.HasPrefix(rule.Host, label+".") {
-				return site{host: rule.Host, path: "/", tls: len(ingress.Spec.TLS) > 0, auto: true}, true
+				return site{host: rule.Host, path: "/", tls: len(ingress.Spec.TLS) > 0 && ingress.Annotations[forceHTTPS] == "", auto: true}, true
 			}
 		}
 	}
@@ -214,7 +214,7 @@ func (c *converter) siteRoutes(s *service, port int32) (routes []route) {
 			kind = "redirect"
 			r.redirect = s.sites[0].origin()
 		} else {
-			c.requirePassword(s, &r)
+			c.requirePassword(s, &r, at.auto)
 		}
 		same := slices.IndexFunc(routes, func(other route) bool {
 			return other.path == r.path && other.tls == r.tls && other.redirect == r.redirect &&
@@ -222,6 +222,7 @@ func (c *converter) siteRoutes(s *service, port int32) (routes []route) {
 		})
 		if same >= 0 {
 			routes[same].hosts = append(routes[same].hosts, at.host)
+			routes[same].selfSigned = routes[same].selfSigned && r.selfSigned // the other host was accepted as plain HTTP
 			continue
 		}
 		if i > 0 {

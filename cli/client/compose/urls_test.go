@@ -58,6 +58,7 @@ func TestURLLists(t *testing.T) {
 		{name: "a comma in a path", compose: webWith(`url: "a.example/x,y"`), remarks: []string{"public at https://a.example/x,y"}},
 		{
 			name: "schemes and paths", compose: webWith("url: [a.example, 'http://b.example/b'], basic_auth: {user: a, password: b}"),
+			refusals: []string{"send the password unencrypted"},
 			want: `
 Ingress/web: {spec: {rules: [{host: a.example}]}}
 Ingress/web-url-*: {metadata: {annotations: {"*/auth-type": basic}}, spec: {tls: null, rules: [{http: {paths: [{path: /b}]}}]}}`,

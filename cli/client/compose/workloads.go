@@ -115,6 +115,7 @@ func (c *converter) addWorkloads() {
 		c.annotate(meta.Annotations, s.key("deploy.labels"), s.deploy.Labels)
 		s.annotateStartPeriod(meta.Annotations)
 		s.annotateDataNode(meta.Annotations)
+		c.dropSecretLabels(s, meta.Annotations, "deploy", s.deploy.Labels)
 		if dependencies := c.dependencies(s); len(dependencies) > 0 {
 			meta.Annotations[annotations.After] = annotations.FormatDependencies(dependencies)
 			s.pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: annotations.After}}

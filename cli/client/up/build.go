@@ -138,7 +138,12 @@ func (s *imageSet) buildLocally(ctx context.Context, service types.ServiceConfig
 			return "", "", err
 		}
 	}
-	s.warnOfWithheldFiles(ctx, service)
+	if !s.checked[service.Name] { // each platform has a build
+		s.checked[service.Name] = true
+		if err := s.checkWithheldFiles(ctx, service); err != nil {
+			return "", "", err
+		}
+	}
 	fmt.Fprintf(s.std.Err, "Building %s for %s with %s\n", service.Name, platform, s.builder)
 	s.built[tag], err = s.builder.Build(ctx, job, s.std.Err)
 	return tag, s.built[tag], err

@@ -5,38 +5,39 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/compose/load"
 	"shoal/internal/rules/delivery"
-	"shoal/internal/warning"
 )
 
-// warnOfWithheldFiles names the files that a stage must not get, and that its build can copy. Only the Dockerfile decides whether the image
-// has them, so this is no refusal.
-func (s *imageSet) warnOfWithheldFiles(ctx context.Context, service types.ServiceConfig) {
+// checkWithheldFiles refuses a build that can copy a file which a stage must not get. Its image would serve the file to whoever reaches the stage.
+func (s *imageSet) checkWithheldFiles(ctx context.Context, service types.ServiceConfig) error {
+	var names, remedies []string
 	for _, local := range s.builder.Contexts(service.Build) {
 		for _, file := range s.project.Withheld {
 			name, exposed := local.Exposes(file)
 			if !exposed || s.isTracked(ctx, file) {
 				continue
 			}
-			finding := compose.Finding{
-				Severity: compose.Warning, Key: "services." + service.Name + ".build",
-				Message: warning.Exposure.Textf("the build context has %s, which belongs to the project or to another stage; if the Dockerfile "+
-					"copies that file, the image exposes it", name),
-				Remedy: "move the file out of " + s.relative(local.Dir),
-			}
+			remedy := fmt.Sprintf("move %s out of %s", name, s.relative(local.Dir))
 			if local.IgnoreFile != "" {
-				finding.Remedy = fmt.Sprintf("add the line `%s` to %s", name, s.relative(local.IgnoreFile))
+				remedy = fmt.Sprintf("add the line `%s` to %s", name, s.relative(local.IgnoreFile))
 			}
-			if !slices.Contains(s.findings, finding) { // each platform has a build
-				s.findings = append(s.findings, finding)
+			if !slices.Contains(remedies, remedy) {
+				names = append(names, name)
+				remedies = append(remedies, remedy)
 			}
 		}
 	}
+	if len(names) == 0 {
+		return nil
+	}
+	return s.flags.consent(ctx, s.std, compose.RiskSharedResource, fmt.Sprintf("the build context has files of the project or of another stage, "+
+		"which the Dockerfile can copy into the image (%s)", strings.Join(names, ", ")), strings.Join(remedies, "; "))
 }
 
 // isTracked reports whether every checkout has a file. If Git fails, no file is tracked.

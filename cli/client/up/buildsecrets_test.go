@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"shoal/cli/client/compose/load"
@@ -12,7 +13,7 @@ import (
 	"shoal/peer/registry/registrytest"
 )
 
-func TestBuildOfAStageNamesTheProjectsSecretFiles(t *testing.T) {
+func TestBuildOfAStageRefusesTheProjectsSecretFiles(t *testing.T) {
 	l := newLaptop(t)
 	l.write("bin/podman", builderScript)
 	t.Setenv("PATH", filepath.Join(l.dir, "bin")+string(os.PathListSeparator)+os.Getenv("PATH"))
@@ -25,6 +26,7 @@ func TestBuildOfAStageNamesTheProjectsSecretFiles(t *testing.T) {
 		l.write("shop/"+file, "A=a")
 	}
 	dir := filepath.Join(l.dir, "shop")
+	flags := &Command{Builder: "podman"}
 	want := func(stage load.Stage, names ...string) {
 		t.Helper()
 		options := load.Options{Dir: dir, Stage: stage}
@@ -32,23 +34,28 @@ func TestBuildOfAStageNamesTheProjectsSecretFiles(t *testing.T) {
 		if err == nil && stage != "" {
 			_, _, err = load.Parent(t.Context(), options, project, nil)
 		}
-		s := must(newImageSet(&Command{Builder: "podman"}, l.target, must(project, err), stdio.Streams{Out: &l.log, Err: &l.log}))
+		s := must(newImageSet(flags, l.target, must(project, err), stdio.Streams{Out: &l.log, Err: &l.log}))
 		defer func() { must(0, s.close()) }()
 		must(0, s.readCluster(t.Context()))
-		must(s.resolve(t.Context()))
-		var warnings []string
-		for _, name := range names {
-			warnings = append(warnings, fmt.Sprintf("services.web.build: the build context has %s, which belongs to the project or to another "+
-				"stage; if the Dockerfile copies that file, the image exposes it: add the line `%[1]s` to .dockerignore", name))
+		l.log.Reset()
+		_, err = s.resolve(t.Context())
+		if isRefused := len(names) > 0; (err != nil) != isRefused || strings.Contains(l.log.String(), "Building") == isRefused {
+			t.Errorf("stage %q has the result %v, want a refusal of %v:\n%s", stage, err, names, &l.log)
 		}
-		if fmt.Sprint(s.findings) != fmt.Sprint(warnings) {
-			t.Errorf("stage %q has the findings %v, want %v", stage, s.findings, warnings)
+		for _, name := range names {
+			if text := fmt.Sprint(err); !strings.Contains(text, "add the line `"+name+"` to .dockerignore") ||
+				!strings.Contains(text, "--allow shared-resource") {
+				t.Errorf("stage %q has no remedy for %s: %v", stage, name, err)
+			}
 		}
 	}
 	want("")
 	want("test", ".env", "keys/live")
 	l.write("shop/.dockerignore", "keys/live")
 	want("test", ".env")
+	flags.Allow = []string{"shared-resource"}
+	want("test")
+	flags.Allow = nil
 
 	// Some frameworks commit a .env of defaults, which their images need.
 	if out, err := exec.Command("sh", "-c", `cd "$0" && git init -q && git add .env`, dir).CombinedOutput(); err != nil {

@@ -1,6 +1,7 @@
 package up
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -51,6 +52,7 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 	for i, w := range in.Cluster.Workloads { // a service that runs again anyway need not keep its pod
 		in.Cluster.Workloads[i].Exited = w.Exited && !slices.Contains(c.Docker.Exited, w.Labels[compose.ServiceLabel])
 	}
+	d.backedUp = in.Cluster.Storage.BackedUp
 	c.acceptRisks(std, &in)
 	in.Salt = []byte(d.images.next.Salt)
 	d.images.keepOwner()
@@ -81,7 +83,7 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 		}
 		in.MayMigrate = c.DryRun // a class that still differs is refused
 	}
-	if err := d.addRoutes(ctx, &in.Cluster, result); err != nil {
+	if err := cmp.Or(d.addRoutes(ctx, &in.Cluster, result), d.addForeignVolumes(ctx, &in.Cluster, project)); err != nil {
 		return err
 	}
 	result = d.scope.convert(in)
@@ -105,6 +107,7 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 
 // acceptRisks tells the converter which risks the user has accepted, or can be asked about.
 func (c *Command) acceptRisks(std stdio.Streams, in *compose.Input) {
+	in.Allowed = c.Allow
 	in.MayMigrate = c.mayMigrate(std)
 	in.MayDisplace = slices.Contains(c.Allow, compose.RiskTakenPort)
 	in.MayShareURL = slices.Contains(c.Allow, compose.RiskSameURL)

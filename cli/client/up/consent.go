@@ -13,6 +13,7 @@ import (
 const (
 	riskDeployedFiles = "deployed-files"
 	riskEmptyVolume   = "empty-volume"
+	riskFileConflict  = "file-conflict"
 	riskInterruptJob  = "interrupt-job"
 	riskOlderCommit   = "older-commit"
 	riskMigration     = "migration"
@@ -23,8 +24,8 @@ const (
 )
 
 // Risks lists the values of --allow, for the command line's variable ${risks}.
-const Risks = "deployed-files,empty-volume,interrupt-job,migration,older-commit,other-build,other-commit,other-origin,same-url," +
-	"shared-resource,taken-port,unset-variable"
+const Risks = "deployed-files,empty-volume,file-conflict,interrupt-job,lost-name,migration,older-commit,other-build,other-commit," +
+	"other-origin,plain-password,same-url,shared-resource,taken-port,unprotected,unset-variable,visible-secret"
 
 // consent asks about a risk to data, which --yes does not accept: scripts pass that flag on every run. remedy says how to avoid the risk.
 func (p *Project) consent(ctx context.Context, std stdio.Streams, risk, reason, remedy string) error {

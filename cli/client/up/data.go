@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -154,20 +155,31 @@ func (t *target) printBackupsOfDeleted(ctx context.Context, out io.Writer, plan 
 	}
 }
 
-// printBackupsOfCreated names the claims that a plan creates although the last backup has data under their names.
-func (t *target) printBackupsOfCreated(ctx context.Context, out io.Writer, plan *releaseapi.Result) {
-	claims := t.claimsWith(plan, releaseapi.Create)
+// consentToEmptyClaims asks before a plan creates a claim under a name that has data in the last backup. The backups of the empty claim would
+// displace those with the data.
+func (c *Command) consentToEmptyClaims(ctx context.Context, std stdio.Streams, d *deployment, plan *releaseapi.Result) error {
+	claims := slices.DeleteFunc(d.claimsWith(plan, releaseapi.Create), func(claim string) bool {
+		return d.moveIn != nil && slices.ContainsFunc(d.moveIn.copied(), func(t transfer) bool { return d.namespace+"/"+t.Claim == claim })
+	})
 	if len(claims) == 0 {
-		return
+		return nil
 	}
-	status := t.backups(ctx)
-	if status == nil {
-		return
-	}
+	status := d.backups(ctx)
+	var reasons, commands []string
 	for _, claim := range claims {
-		if taken, command := lastBackup(status, claim); command != "" {
-			warning.LostData.Printf(out, "claim %s is created without the data of its backup from %s. To use that data, first run: %s",
-				claim, taken, command)
+		taken, command := "", ""
+		if status != nil {
+			taken, command = lastBackup(status, claim)
+		} else if at, has := d.backedUp[path.Base(claim)]; has { // only an administrator knows the location
+			taken, command = backupplan.Stamp(at), "peer backup restore-volume "+claim+" LOCATION --key-file KEY"
+		}
+		if command != "" {
+			reasons = append(reasons, fmt.Sprintf("claim %s would be created without the data of its backup from %s", claim, taken))
+			commands = append(commands, "`"+command+"`")
 		}
 	}
+	if len(reasons) == 0 {
+		return nil
+	}
+	return c.consent(ctx, std, riskEmptyVolume, strings.Join(reasons, "; "), "have an administrator run "+strings.Join(commands, " and ")+" first")
 }

@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
 	"shoal/internal/rules/localvolume"
 	"shoal/peer/wire/adminapi"
 	"shoal/peer/wire/backupplan"
@@ -86,7 +87,9 @@ func TestPlansPointToBackups(t *testing.T) {
 		var out bytes.Buffer
 		cluster := responding(t, response)
 		cluster.printBackupsOfDeleted(t.Context(), &out, plan)
-		cluster.printBackupsOfCreated(t.Context(), &out, plan)
+		if err := new(Command).consentToEmptyClaims(t.Context(), stdio.Streams{Out: &out}, &deployment{target: cluster}, plan); err != nil {
+			fmt.Fprintln(&out, "refused:", err)
+		}
 		return out.String()
 	}
 	const restore = "peer backup restore-volume shop/db 's3://b?endpoint=e&region=r' --key-file KEY"
@@ -97,7 +100,7 @@ func TestPlansPointToBackups(t *testing.T) {
 		want     []string
 	}{
 		{status, releaseapi.Delete, 2, []string{"shop/db from 2026-03-01T03:00:00Z", restore, "does not have shop/cache"}},
-		{status, releaseapi.Create, 1, []string{"warning: claim shop/db is created without", restore}},
+		{status, releaseapi.Create, 1, []string{"refused: claim shop/db would be created without", restore, "--allow empty-volume"}},
 		{status, releaseapi.Keep, 0, nil},
 		{nil, releaseapi.Delete, 1, []string{"peer backup list-volumes LOCATION"}},
 		{nil, releaseapi.Create, 0, nil},
@@ -111,5 +114,19 @@ func TestPlansPointToBackups(t *testing.T) {
 				t.Errorf("%s: no %q in:\n%s", test.action, want, got)
 			}
 		}
+	}
+}
+
+// The role edit may not read the state of the backups.
+func TestEmptyClaimWithABackupNeedsConsentOfAnyRole(t *testing.T) {
+	d := &deployment{target: responding(t, nil), backedUp: map[string]time.Time{"db": time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)}}
+	plan := &releaseapi.Result{Changes: []releaseapi.Change{{Ref: releaseapi.Ref{Kind: claimKind, Name: "db"}, Action: releaseapi.Create}}}
+	c, std := &Command{Project: Project{Consent: stdio.Consent{Yes: true}}}, stdio.Streams{Out: &bytes.Buffer{}}
+	if err := c.consentToEmptyClaims(t.Context(), std, d, plan); !strings.Contains(fmt.Sprint(err), "its backup from 2026-03-01T03:00:00Z") {
+		t.Errorf("with --yes, the result is %v", err)
+	}
+	c.Allow = []string{riskEmptyVolume}
+	if err := c.consentToEmptyClaims(t.Context(), std, d, plan); err != nil {
+		t.Errorf("with --allow, the result is %v", err)
 	}
 }

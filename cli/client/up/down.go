@@ -60,8 +60,8 @@ func (c *DownCommand) Run(ctx context.Context, source *connect.Source, std stdio
 	if err != nil {
 		return err
 	}
-	c.editPins = dropAll
-	if request.RemoveClaims {
+	c.editPins = dropBuilds
+	if request.RemoveAllClaims { // no data is left that depends on a version
 		c.editPins = func(pins sparePins) { clear(pins) }
 	}
 	return c.remove(ctx, std, t, request)

@@ -99,6 +99,24 @@ func (w workTree) behind(ctx context.Context, deployed *releaseapi.GitCommit) (r
 	return "", nil
 }
 
+// knows reports whether the repository has a commit, which may be nil.
+func (w workTree) knows(ctx context.Context, commit *releaseapi.GitCommit) bool {
+	if w.commit == nil || !commit.IsValid() {
+		return false
+	}
+	_, err := git.Run(ctx, w.dir, "rev-parse", "--verify", "--quiet", commit.ID+"^{commit}")
+	return err == nil
+}
+
+// hasRewritten reports whether the checkout has replaced a commit, as an amend, a rebase or a squash does. Then it is not older than that
+// commit, and no branch or tag has anything of the commit's history that the checkout lacks.
+func (w workTree) hasRewritten(ctx context.Context, old *releaseapi.GitCommit) bool {
+	lacking, unknown := git.Run(ctx, w.dir, "rev-list", "--count", old.ID, "--not", "HEAD", "--")
+	abandoned, failed := git.Run(ctx, w.dir, "rev-list", "--count", old.ID, "--not", "HEAD", "--branches", "--tags", "--remotes", "--")
+	_, isAncestor := git.Run(ctx, w.dir, "merge-base", "--is-ancestor", w.commit.ID, old.ID)
+	return unknown == nil && failed == nil && lacking == abandoned && git.IsNo(isAncestor) && !w.commit.Time.Before(old.Time)
+}
+
 // recordCommit has the next revision record the commit of a directory, unless recordImages finds that its images have another.
 func (t *target) recordCommit(ctx context.Context, std stdio.Streams, dir string) {
 	if t.checkout.dir != dir {
@@ -110,7 +128,7 @@ func (t *target) recordCommit(ctx context.Context, std stdio.Streams, dir string
 	t.releases.GitCommit = t.checkout.commit
 }
 
-// checkCommit follows the plan. It warns of images that are not those of the checkout's commit, and of a checkout that lacks the deployed commit.
+// checkCommit follows the plan. It objects to images that are not those of the checkout's commit, and to a checkout that lacks the deployed commit.
 func (c *Command) checkCommit(ctx context.Context, std stdio.Streams, d *deployment) error {
 	if recorded := d.releases.GitCommit; recorded != nil && recorded.Checkout != nil {
 		fmt.Fprintf(std.Out, "note: the revision records commit %s, which is that of its images; this checkout has %s\n", recorded, recorded.Checkout)
@@ -150,16 +168,19 @@ func (c *Command) checkCommit(ctx context.Context, std stdio.Streams, d *deploym
 			"make Git work here")
 	case relation != "":
 		reason := fmt.Sprintf("this checkout has commit %s, which %s %s; the release reverts the work that it lacks", own.commit, relation, other)
-		return c.objectTo(ctx, std, d, riskOlderCommit, reason, "update the checkout")
+		if d.id.Stage != "" || own.hasRewritten(ctx, deployed) { // a stage is there to try any branch
+			return c.objectTo(ctx, std, d, riskOlderCommit, reason, "update the checkout")
+		}
+		return c.consent(ctx, std, riskOlderCommit, reason, "update the checkout; `peer undo` returns to an earlier revision")
 	}
 	return nil
 }
 
-// objectTo warns of a commit. Many roll back with an old checkout, or edit files in their pipeline, so only a project that asks for it is refused.
+// objectTo is for what many do on purpose, such as editing files in their pipeline. Only a project that asks for it is refused.
 func (c *Command) objectTo(ctx context.Context, std stdio.Streams, d *deployment, risk, reason, remedy string) error {
 	if d.refusesOlderCommit {
 		return c.consent(ctx, std, risk, reason, remedy)
 	}
-	warning.WrongResult.Printf(std.Out, "%s", stdio.Plain(reason))
+	warning.Surprise.Printf(std.Out, "%s", stdio.Plain(reason))
 	return nil
 }

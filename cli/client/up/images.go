@@ -65,6 +65,8 @@ type imageSet struct {
 	scratch string          // likewise
 	// built has the IDs of this run's builds by their local tags, and "" while one is in progress.
 	built map[string]string
+	// checked are the services whose build contexts were checked.
+	checked map[string]bool
 	// results are the values of pinned.Input that this run's builds have had.
 	results []string
 	pending []pendingPush
@@ -88,6 +90,7 @@ func newImageSet(flags *Command, t *target, project *compose.Project, std stdio.
 	registry.Insecure = flags.InsecureRegistry
 	return &imageSet{
 		flags: flags, target: t, project: project, std: std, registry: registry, built: map[string]string{}, sources: composediff.Sources{},
+		checked: map[string]bool{},
 	}, nil
 }
 

@@ -103,7 +103,9 @@ func TestUpNamesTheVolumesThatItDoesNotCopy(t *testing.T) {
 		d := &deployment{target: &target{namespace: "shop"}, images: &imageSet{project: project}}
 		must(0, d.adopt(result))
 		var out bytes.Buffer
-		must(0, c.offerMoves(t.Context(), stdio.Streams{Out: &out}, d))
+		if err := c.offerMoves(t.Context(), stdio.Streams{Out: &out}, d); err != nil {
+			return "refused: " + err.Error(), result
+		}
 		return out.String(), result
 	}
 	wants := func(got string, texts ...string) {
@@ -118,11 +120,16 @@ func TestUpNamesTheVolumesThatItDoesNotCopy(t *testing.T) {
 		"    peer delete pvc rows -n shop &&\n    peer up -n shop --copy-data=all"
 	yes, all := Command{Project: Project{Consent: stdio.Consent{Yes: true}}}, Command{Project: Project{Consent: stdio.Consent{Yes: true}}, CopyData: copyAllData}
 	out, _ := offer("shop", Command{Project: Project{Consent: stdio.Consent{DryRun: true}}})
-	wants(out, "although this machine has volume shop_rows in docker; --copy-data=all copies the volume")
+	wants(out, "although this machine has volume shop_rows in docker; with --yes, that needs --copy-data=all")
 	out, _ = offer("renamed", all)
 	wants(out, "the claim rows starts empty, because volume renamed_rows was not found")
 	out, first := offer("shop", yes)
-	wants(out, "the claim rows starts empty", steps)
+	wants(out, "refused: the claim rows would start empty", "--copy-data=all", "--copy-data=none")
+	none := yes
+	none.CopyData = copyNoData
+	if out, _ = offer("shop", none); out != "" {
+		t.Errorf("--copy-data=none prints %q", out)
+	}
 	var claim corev1.PersistentVolumeClaim
 	for _, object := range first.Objects {
 		if found, is := object.Object.(*corev1.PersistentVolumeClaim); is {

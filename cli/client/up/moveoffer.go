@@ -45,14 +45,14 @@ func (t transfer) String() string {
 	return t.Name
 }
 
-// offerMoves finds the data for the release's new claims, and asks whether to copy it. Without a terminal it only says what starts empty.
+// offerMoves finds the data for the release's new claims, and asks whether to copy it. Without a terminal, --copy-data must say so.
 func (c *Command) offerMoves(ctx context.Context, std stdio.Streams, d *deployment) error {
 	transfers := transfersOf(d.moves, d.manifests)
 	var missed []transfer
 	if c.CopyData == copyAllData {
 		missed = transfersOf(d.missed, d.manifests)
 	}
-	if len(transfers)+len(missed) == 0 || c.CopyData == copyNoData {
+	if len(transfers)+len(missed) == 0 || c.CopyData == copyNoData || d.preview != nil {
 		return nil
 	}
 	m := &moveIn{target: d.target, files: d.images.project}
@@ -77,8 +77,8 @@ func (c *Command) offerMoves(ctx context.Context, std stdio.Streams, d *deployme
 		}
 	}
 	if len(m.copied()) == 0 || !c.mayCopyData(std) {
-		m.warnOfLeftData(std, c.Yes && !c.DryRun)
-		return nil
+		m.warnOfWriters(std)
+		return m.refuseLeftData(std, c.DryRun)
 	}
 	if err := cmp.Or(m.checkSources(ctx), m.chooseNodes(ctx)); err != nil {
 		err = fmt.Errorf("cannot copy this machine's data: %w", err)
@@ -200,19 +200,28 @@ func (m *moveIn) printLateCopy(out io.Writer, t transfer) {
 		"peer up -n "+m.namespace+" --copy-data=all"))
 }
 
-// warnOfLeftData is for a release that copies nothing. The conversion has named the directories that stay behind. deploys is set if the
-// claims will exist before the user can react.
-func (m *moveIn) warnOfLeftData(std stdio.Streams, deploys bool) {
+// refuseLeftData is for a release that copies nothing, although the user has not said so. The conversion has named the directories that stay behind.
+func (m *moveIn) refuseLeftData(std stdio.Streams, dryRun bool) error {
+	var reasons []string
 	for _, t := range m.transfers {
-		line := stdio.Plain(warning.LostData.Linef("the claim %s starts empty, although this machine has %s", t.Claim, t))
-		switch {
-		case t.data.Volume == "":
-		case deploys:
-			fmt.Fprintln(std.Out, line)
-			m.printLateCopy(std.Out, t)
-		default:
-			fmt.Fprintln(std.Out, line+"; --copy-data=all copies the volume, but only while the claim does not exist")
+		if t.data.Volume != "" {
+			reasons = append(reasons, stdio.Plain(fmt.Sprintf("the claim %s would start empty, although this machine has %s", t.Claim, t)))
 		}
+	}
+	const choice = "--copy-data=all to copy it, or --copy-data=none to start empty"
+	switch {
+	case len(reasons) == 0:
+	case dryRun:
+		warning.Accepted.Printf(std.Out, "%s; with --yes, that needs %s", strings.Join(reasons, "; "), choice)
+	default:
+		return fmt.Errorf("%s: pass %s; nothing was changed", strings.Join(reasons, "; "), choice)
+	}
+	return nil
+}
+
+// warnOfWriters names the containers that may write to a directory which the release delivers.
+func (m *moveIn) warnOfWriters(std stdio.Streams) {
+	for _, t := range m.transfers {
 		for _, engine := range m.engines {
 			if writers := engine.Writers(t.data, m.files.Name, m.files.WorkingDir, engine); t.Delivered && len(writers) > 0 {
 				warning.WrongResult.Printf(std.Out, "%s", stdio.Plain(fmt.Sprintf("%s is copied while %s may write to it in %s; "+

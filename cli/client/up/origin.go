@@ -11,7 +11,9 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/loader"
+	authenticationv1 "k8s.io/api/authentication/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/compose/load"
@@ -36,17 +38,48 @@ func (p *Project) checkOrigin(ctx context.Context, std stdio.Streams, t *target,
 	case deployed.Origin == nil:
 		return nil
 	}
-	other := otherProject(ctx, *deployed.Origin, own, project, p.ProjectName != "")
-	if other == "" {
-		if dir := unprovenNeighbour(*deployed.Origin, own); dir != "" {
-			warning.WrongResult.Printf(std.Out,
-				"release %s was deployed from %s; if that is another project, give this one a name of its own with -p", t.release, stdio.Plain(dir))
-		}
+	if other := otherProject(ctx, *deployed.Origin, own, project, p.ProjectName != ""); other != "" {
+		return p.consent(ctx, std, riskOtherOrigin,
+			fmt.Sprintf("release %s was deployed from %s, which is another project; this command would act on its services and data",
+				t.release, other),
+			"give this project a name of its own with -p")
+	}
+	if !t.id.FromDirectory || t.preview != nil || !isUnrelated(*deployed.Origin, own) || t.checkout.knows(ctx, deployed.Commit.OfCheckout()) {
 		return nil
 	}
+	if isStranger, err := t.isStranger(ctx); !isStranger {
+		if err == nil && load.HasFile(deployed.Origin.Directory) { // one user's copy looks like a namesake
+			warning.Inherent.Printf(std.Out, "release %s was deployed from %s; if that is another project, give this one a name of its own with -p",
+				t.release, stdio.Plain(deployed.Origin.Directory))
+		}
+		return err
+	}
 	return p.consent(ctx, std, riskOtherOrigin,
-		fmt.Sprintf("release %s was deployed from %s, which is another project; this command would act on its services and data", t.release, other),
-		"give this project a name of its own with -p")
+		fmt.Sprintf("release %s was deployed by %s from %s, and only the name of its directory says that this is the same project; this command "+
+			"would act on its services and data", t.release, deployed.Sender, deployed.Origin.Directory),
+		fmt.Sprintf("give this project a name of its own with -p; if it is the same, add `name: %s` to the Compose file", t.id.Base))
+}
+
+// isUnrelated reports whether two origins are different directories, of which at least one has no Git remote.
+func isUnrelated(deployed, own releaseapi.Origin) bool {
+	inGit := len(deployed.Repositories) > 0 && len(own.Repositories) > 0
+	return !inGit && deployed.Directory != "" && deployed.Directory != own.Directory
+}
+
+// isStranger reports whether the user has sent none of the release's revisions. So two who deploy in turn are asked only once.
+func (t *target) isStranger(ctx context.Context) (bool, error) {
+	self, err := t.api.AuthenticationV1().SelfSubjectReviews().Create(ctx, &authenticationv1.SelfSubjectReview{}, metav1.CreateOptions{})
+	if err != nil {
+		return false, fmt.Errorf("compare the release's users with you: %w", err)
+	}
+	revisions, err := t.releases.List(ctx)
+	if err != nil && !apierrors.IsForbidden(err) {
+		return false, fmt.Errorf("compare the release's users with you: %w", err)
+	}
+	isOwn := func(r releaseapi.Release) bool {
+		return r.Name == t.release && r.Sender == self.Status.UserInfo.Username
+	}
+	return !slices.ContainsFunc(revisions, isOwn), nil
 }
 
 // otherProject names the origin of the deployed project if it is not this project; otherwise "". A different directory alone proves nothing:
@@ -73,16 +106,6 @@ func otherProject(ctx context.Context, deployed, own releaseapi.Origin, project 
 		return dir
 	}
 	return ""
-}
-
-// unprovenNeighbour returns the deployed project's directory if that is another one on this machine, and no repository shows that both are the
-// same project; otherwise "".
-func unprovenNeighbour(deployed, own releaseapi.Origin) string {
-	inGit := len(deployed.Repositories) > 0 && len(own.Repositories) > 0
-	if inGit || deployed.Directory == "" || deployed.Directory == own.Directory || !load.HasFile(deployed.Directory) {
-		return ""
-	}
-	return deployed.Directory
 }
 
 // hasOtherServices reports whether the project in a directory and this one each have a service that the other lacks. A service with another image

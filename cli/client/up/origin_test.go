@@ -71,8 +71,8 @@ func TestOriginIsRefusedOnlyOnEvidence(t *testing.T) {
 		if other := otherProject(t.Context(), c.deployed, c.own, project, false); (other != "") != c.other {
 			t.Errorf("%s: the other project is %q", name, other)
 		}
-		if dir := unprovenNeighbour(c.deployed, c.own); (dir != "") != (name == "an archive" || name == "a neighbour without Git") {
-			t.Errorf("%s: the neighbour is %q", name, dir)
+		if got := isUnrelated(c.deployed, c.own); got != (name == "an archive" || name == "another machine" || name == "a neighbour without Git") {
+			t.Errorf("%s: unrelated is %t", name, got)
 		}
 	}
 }

@@ -32,11 +32,7 @@ func (c *Command) readParent(ctx context.Context, warnings io.Writer, t *target,
 	parent.Workloads = deployed.Workloads
 	parent.Secrets = deployed.Secrets
 	parent.Elsewhere = parent.Elsewhere && len(deployed.Workloads) == 0
-	parent.Allowed = c.Allow
-	if !t.missing {
-		parent.StageSecrets, err = t.secretData(ctx)
-	}
-	return parent, err
+	return parent, nil
 }
 
 // readDeployedParent reads the parent with the user's own permissions. A stage must deploy without any, and while the parent's shard is down.
@@ -52,7 +48,7 @@ func readDeployedParent(ctx context.Context, warnings io.Writer, api kubernetes.
 		p.Secrets, err = t.secretData(ctx)
 	}
 	if err != nil {
-		warning.Exposure.Printf(warnings, "%s", stdio.Plain(fmt.Sprintf("only the files of project %s are compared with its stage: %v", name, err)))
+		warning.Incomplete.Printf(warnings, "%s", stdio.Plain(fmt.Sprintf("only the files of project %s are compared with its stage: %v", name, err)))
 	}
 	for name, value := range stored {
 		p.Secrets = append(p.Secrets, map[string][]byte{name: []byte(value)})

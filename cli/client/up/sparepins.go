@@ -32,8 +32,9 @@ type sparePin struct {
 	Replaces string `json:"replaces,omitempty"`
 	// Chosen is set by `pull` and `build`. The next `peer compose up` deploys such an image instead of building one.
 	Chosen bool `json:"chosen,omitempty"`
-	// Dropped means that the tag is resolved again. The pin remains only for the plan to name the change.
-	Dropped bool `json:"dropped,omitempty"`
+	// Dropped means that the tag is resolved again, after --rmi. The pin remains only for the plan to name the change.
+	// The `peer down` of 0.7 set the field "dropped", and such a pin applies.
+	Dropped bool `json:"removed,omitempty"`
 	// Commit is that of a build, if it is known.
 	Commit *releaseapi.GitCommit `json:"commit,omitempty"`
 }
@@ -137,14 +138,14 @@ func (s *imageSet) isChosen(key string) bool {
 	return s.flags.Docker.KeepOthers && !s.flags.Build && s.spare[key].Chosen
 }
 
-// warnOfMovedTag names an upgrade that nobody has asked for.
+// warnOfMovedTag names the upgrade that follows `peer compose down --rmi`.
 func (s *imageSet) warnOfMovedTag(key string, e *external) {
 	digest := func(p pinned) string {
 		_, text, _ := strings.Cut(cmp.Or(p.Origin, p.Reference), "@")
 		return text[:min(len(text), len("sha256:")+12)]
 	}
 	if old := s.spare[key]; old.Dropped && digest(old.pinned) != digest(e.pinned) {
-		e.warn(warning.WrongResult, "the tag has moved since the project was removed, from %s to %s", digest(old.pinned), digest(e.pinned))
+		e.warn(warning.Surprise, "the tag has moved since its image was removed, from %s to %s", digest(old.pinned), digest(e.pinned))
 	}
 }
 
@@ -201,14 +202,9 @@ func (t *target) leavePins(ctx context.Context, edit func(sparePins)) error {
 	return t.writeSparePins(ctx, before, after)
 }
 
-// dropAll is the edit of `peer down`. An undo brings the release's pins back, and those apply then.
-func dropAll(pins sparePins) {
-	for key, pin := range pins {
-		pins[key] = sparePin{pinned: pin.pinned, Dropped: true}
-		if !strings.HasPrefix(key, "image ") {
-			delete(pins, key)
-		}
-	}
+// dropBuilds is the edit of `peer down`. The next `peer up` builds anyway, but must not upgrade a database because its tag has moved.
+func dropBuilds(pins sparePins) {
+	maps.DeleteFunc(pins, func(key string, _ sparePin) bool { return !strings.HasPrefix(key, "image ") })
 }
 
 // dropImages is the edit of `peer compose down --rmi`. With onlyLocal, it drops only the builds that have no `image`.

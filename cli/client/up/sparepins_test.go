@@ -82,16 +82,12 @@ func TestPinsActAsLocalTags(t *testing.T) {
 	run.keepPins(t.Context(), false)
 	deploys("after run --pull always", fourth)
 
-	fifth, beforeDown := publish(tag, "amd64", ""), l.state.Load()
-	l.down(dropAll)
-	l.wantFinding(Command{CopyImages: copyNone}, "the tag has moved since the project was removed")
-	dropped := l.spare.Load()
-	deploys("after peer down", fifth)
-	l.state.Store(beforeDown)
-	l.spare.Store(dropped)
-	deploys("after the undo of peer down", fourth)
+	fifth := publish(tag, "amd64", "")
+	l.down(dropBuilds)
+	deploys("after peer down", fourth)
 
 	l.down(dropImages(l.prepare(composeUp).project, []string{"app"}, false))
+	l.wantFinding(Command{CopyImages: copyNone}, "the tag has moved since its image was removed")
 	deploys("after down --rmi all", fifth)
 }
 

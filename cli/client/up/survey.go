@@ -111,6 +111,20 @@ func (t *target) survey(ctx context.Context, project *compose.Project, more func
 	return cluster, nil
 }
 
+// addForeignVolumes completes the survey for new claims that Docker would share with other projects. A stage has volumes of its own.
+func (t *target) addForeignVolumes(ctx context.Context, cluster *compose.Cluster, project *compose.Project) error {
+	volumes := compose.NewSharedVolumes(project, cluster.Claims)
+	if len(volumes) == 0 || t.id.Stage != "" {
+		return nil
+	}
+	storage, err := t.releases.Storage(ctx, t.release, volumes...)
+	cluster.Storage.Elsewhere = storage.Elsewhere
+	if apierrors.IsForbidden(err) { // the plan reports what is missing
+		return nil
+	}
+	return err
+}
+
 // addRoutes completes the survey with what depends on the hostnames, which only a conversion knows. To a user who may not list all Ingresses,
 // the release API reveals only the routes of hostnames that it is asked for.
 func (t *target) addRoutes(ctx context.Context, cluster *compose.Cluster, converted *compose.Result) error {

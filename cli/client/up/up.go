@@ -81,6 +81,8 @@ type deployment struct {
 	// missed are the claims that exist already, and so get no copy.
 	moves, missed []compose.Move
 	moveIn        *moveIn
+	// backedUp is releaseapi.Storage.BackedUp, for a Compose project.
+	backedUp map[string]time.Time
 	// unserved are the URLs, as HOSTNAME/PATH, that a warning concerns.
 	unserved []string
 	// deployed is set if the project has workloads in the cluster.
@@ -254,7 +256,6 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 		fmt.Fprintf(std.Out, "Plan for %s:\n", d.target)
 		releases.PrintPlan(std.Out, plan)
 		printFindings(std.Out, d.findings)
-		d.printBackupsOfCreated(ctx, std.Out, plan)
 		if err := c.checkCommit(ctx, std, d); err != nil {
 			return err
 		}
@@ -266,6 +267,9 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 		return err
 	}
 	if err := c.offerMoves(ctx, std, d); err != nil {
+		return err
+	}
+	if err := c.consentToEmptyClaims(ctx, std, d, plan); err != nil {
 		return err
 	}
 	switch {
@@ -308,14 +312,14 @@ func (c *Command) await(ctx context.Context, std stdio.Streams, d *deployment, r
 	if d.plan.UpToDate && d.plan.Release.State == releaseapi.Good {
 		release.Message = "" // what was down at that time has recovered, or the command has failed above
 	}
-	d.reportServices(ctx, std.Out)
+	conflicts := d.reportServices(ctx, std.Out)
 	d.reportPins(ctx, std.Out)
 	d.reportConflicts(ctx, std.Out, release)
 	d.reportFaults(ctx, std.Out, release)
 	if err := d.reportAddresses(ctx, std.Out, release); err != nil {
 		return err
 	}
-	if err := d.checkData(ctx, std.Out, release.Revision); err != nil {
+	if err := errors.Join(d.checkData(ctx, std.Out, release.Revision), c.checkFileConflicts(std.Out, release.Revision, conflicts)); err != nil {
 		return err
 	}
 	releases.PrintGood(std.Out, release)

@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -115,11 +116,7 @@ func (c *Command) checkVariables(ctx context.Context, std stdio.Streams, d *depl
 		findings = append(findings, compose.Finding{Severity: compose.Warning, Key: "variables", Message: class.Textf(format, args...)})
 	}
 	if d.inputs == nil {
-		if unset := d.variables.Unset(d.deploys); d.deployed && len(unset) > 0 {
-			warn(warning.WrongResult, "there is no env file, and %s are not set; if the deployed release has values for them, it loses those",
-				strings.Join(unset, ", "))
-		}
-		return findings, nil
+		return findings, c.checkUnrecorded(ctx, std, d)
 	}
 	var lost, flags []string
 	for _, was := range d.variables.Deviations(d.inputs.Selection, d.scope == nil) {
@@ -138,19 +135,59 @@ func (c *Command) checkVariables(ctx context.Context, std stdio.Streams, d *depl
 		}
 	}
 	missing, dropped := d.variables.Lost(d.inputs.Variables, d.deploys)
+	emptied := d.variables.Emptied(d.inputs.Variables, d.deploys, d.deployedValues(ctx))
 	for _, source := range slices.Sorted(maps.Keys(dropped)) {
-		warn(warning.WrongResult, "the last deployment had values for %s from %s, and this one has none", strings.Join(dropped[source], ", "), source)
+		if names := slices.DeleteFunc(dropped[source], func(name string) bool { return slices.Contains(emptied[source], name) }); len(names) > 0 {
+			warn(warning.Surprise, "the last deployment had values for %s from %s, and this one has none", strings.Join(names, ", "), source)
+		}
 	}
-	var reasons []string
-	for _, source := range slices.Sorted(maps.Keys(missing)) {
-		reasons = append(reasons, fmt.Sprintf("%s from %s", strings.Join(missing[source], ", "), source))
+	if len(missing) > 0 {
+		err = c.consent(ctx, std, riskUnsetVariable,
+			"the last deployment had "+describeSources(missing)+"; that source is missing now, so the services would lose the values",
+			"restore it, or run `"+c.importCommand()+"` where the env file is")
 	}
-	if len(reasons) == 0 {
-		return findings, nil
+	if err == nil && len(emptied) > 0 {
+		err = c.consent(ctx, std, riskUnsetVariable,
+			"the last deployment had "+describeSources(emptied)+"; there is no value now, so the services would lose a secret",
+			"set the value, or store it once with `"+c.Stage.InSuggestions("peer env set")+"`")
 	}
-	return findings, c.consent(ctx, std, riskUnsetVariable,
-		"the last deployment had "+strings.Join(reasons, " and ")+"; that source is missing now, so the services would lose the values",
-		"restore it, or run `"+c.importCommand()+"` where the env file is")
+	return findings, err
+}
+
+func describeSources(sources load.Sources) string {
+	var parts []string
+	for _, source := range slices.Sorted(maps.Keys(sources)) {
+		parts = append(parts, fmt.Sprintf("%s from %s", strings.Join(sources[source], ", "), source))
+	}
+	return strings.Join(parts, " and ")
+}
+
+// checkUnrecorded stands in for checkVariables if the sources of the deployed variables are not known.
+func (c *Command) checkUnrecorded(ctx context.Context, std stdio.Streams, d *deployment) error {
+	deployed := d.deployedValues(ctx)
+	lost := slices.DeleteFunc(d.variables.Unset(d.deploys), func(name string) bool { return !d.deployed || deployed(name) == "" })
+	if len(lost) == 0 {
+		return nil
+	}
+	return c.consent(ctx, std, riskUnsetVariable,
+		"there is no env file, and "+strings.Join(lost, ", ")+" are not set, so the services would lose their values",
+		"set them, or run `"+c.importCommand()+"` where the env file is")
+}
+
+// deployedValues returns a function that looks a variable up in the environments of the deployed services. It reads them at its first call.
+func (t *target) deployedValues(ctx context.Context) func(name string) string {
+	read := sync.OnceValue(func() compose.SecretData {
+		all, _ := t.secretData(ctx) // the name alone then decides what is a secret
+		return all
+	})
+	return func(name string) string {
+		for _, data := range read() {
+			if len(data[name]) > 0 {
+				return string(data[name])
+			}
+		}
+		return ""
+	}
 }
 
 func (c *Command) importCommand() string {

@@ -83,7 +83,6 @@ func WithVariables(ctx context.Context, o Options) (*compose.Project, *Variables
 	l.variables.values[consts.ComposeProjectName] = l.project.Name // compose-go always sets it
 	l.variables.sources[consts.ComposeProjectName] = FromShell
 	l.variables.proxies = l.project.Proxies
-	l.variables.findUses(ctx, l.details)
 	l.variables.noteEnvFiles(l.unresolved)
 	l.variables.noteSelection(ctx, o)
 	return l.project, l.variables, warnings, nil
@@ -144,6 +143,10 @@ func (o Options) loadAll(ctx context.Context) (l loaded, warnings []string, err 
 		l.project, err = o.load(ctx, &l)
 		return err
 	})
+	if err == nil && !o.ModelOnly {
+		l.variables.findUses(ctx, l.details)
+		l.project.Confidential = l.variables.confidential()
+	}
 	if err == nil && o.Stage != "" {
 		l.project.Preview = o.Preview
 		o.withholdEnvFiles(l.project)
@@ -216,7 +219,7 @@ func (o Options) load(ctx context.Context, l *loaded) (*compose.Project, error) 
 	home, _ := os.UserHomeDir() // without one, no path is below it
 	return &compose.Project{
 		Project: project, Unmapped: unmapped, Paths: inspectPaths(project, relative), Home: home, Owners: owners(project), Proxies: proxies,
-		Certificates: certificates(project, relative), ExtensionFiles: extensionFiles(details),
+		Certificates: certificates(project, relative), ExtensionFiles: extensionFiles(details), Skipped: o.Skip,
 	}, nil
 }
 

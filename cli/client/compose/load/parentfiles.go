@@ -88,7 +88,7 @@ type fileClasses struct {
 	warnings []string
 }
 
-// of returns delivery.Data also for a file outside the project's directory that no repository has.
+// of returns delivery.Data also for a file outside the project's directory that no repository has, and if Git fails.
 func (all *fileClasses) of(ctx context.Context, file string) delivery.Class {
 	if class, known := all.known[file]; known {
 		return class
@@ -96,11 +96,10 @@ func (all *fileClasses) of(ctx context.Context, file string) delivery.Class {
 	name := filepath.Base(file)
 	files, err := Classify(ctx, all.dir, filepath.Dir(file), []string{name})
 	if err != nil && len(all.warnings) == 0 {
-		all.warnings = append(all.warnings, warning.Exposure.Textf("Git failed, so only env files and secrets are compared with the project: %v",
-			err))
+		all.warnings = append(all.warnings, warning.Incomplete.Textf("Git failed, so every file of the stage counts as untracked: %v", err))
 	}
 	all.known[file] = files[name].Class
-	if relative, _ := filepath.Rel(all.dir, file); files[name].Class == delivery.Unversioned && !filepath.IsLocal(relative) {
+	if relative, _ := filepath.Rel(all.dir, file); err != nil || files[name].Class == delivery.Unversioned && !filepath.IsLocal(relative) {
 		all.known[file] = delivery.Data
 	}
 	return all.known[file]
@@ -180,6 +179,7 @@ func (u fileUse) inspect(ctx context.Context, stage *compose.Project, service ty
 	if len(file.Inherited) == 0 {
 		return file, false
 	}
+	file.Harmless = !slices.ContainsFunc(file.Inherited, func(name string) bool { return isConfidential(name, file.Variables[name]) })
 	if classes.of(ctx, u.path) == delivery.Data {
 		file.Proofs = append(file.Proofs, names)
 	}

@@ -89,6 +89,8 @@ type Identity struct {
 	// Dir is the project's directory, and Files are its Compose files, with that of the stage. Both are empty for a project without files.
 	Dir   string
 	Files []string
+	// FromDirectory is set if nothing but the directory names the project.
+	FromDirectory bool
 	// Cluster is x-shoal.cluster.
 	Cluster string
 }
@@ -143,12 +145,14 @@ func (o Options) identify() (Identity, error) {
 		cluster = cmp.Or(ofStage, cluster)
 		files = append(files, own)
 	}
+	fromDirectory := cmp.Or(o.Name, details.Environment[consts.ComposeProjectName], name) == ""
 	if name, err = o.projectName(details, name); err != nil {
 		return Identity{}, err
 	}
 	id := Named(name, stage)
 	id.Dir = details.WorkingDir
 	id.Files = files
+	id.FromDirectory = fromDirectory
 	id.Cluster = cluster
 	if strings.Contains(cluster, "$") {
 		return id, errors.New("x-shoal.cluster takes no variables: write the cluster's name, and that of a stage's cluster in the stage's file")

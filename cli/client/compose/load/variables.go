@@ -171,6 +171,36 @@ func (v *Variables) Lost(last Sources, scope Scope) (missing, dropped Sources) {
 	return missing, dropped
 }
 
+// Emptied returns the secrets of an earlier deployment that a service would lose, although nobody has deleted their lines or stored values.
+// So they are empty, or the shell or the file that had them is another one now. deployed returns the present value of a variable, if it is known.
+func (v *Variables) Emptied(last Sources, scope Scope, deployed func(name string) string) Sources {
+	emptied := Sources{}
+	missing, dropped := v.Lost(last, scope)
+	for source, names := range last {
+		isRead := source != FromShell && slices.ContainsFunc(slices.Collect(maps.Keys(v.present)), func(other string) bool {
+			return v.present[other] && v.shortName(other) == source
+		})
+		for _, name := range names {
+			_, isSet := v.values[name]
+			isLost := slices.Contains(dropped[source], name) && (isSet || !isRead) || v.isBlankIn(source, name, scope)
+			isStored := source == FromCluster || v.sources[name] == FromCluster
+			if isLost && !isStored && !slices.Contains(missing[source], name) && isConfidential(name, deployed(name)) {
+				emptied.add(source, name)
+			}
+		}
+	}
+	return emptied
+}
+
+// isBlankIn reports whether a service with an env file gets a variable without a value.
+func (v *Variables) isBlankIn(file, name string, scope Scope) bool {
+	return slices.ContainsFunc(v.deployed(scope), func(service string) bool {
+		_, isWritten := v.environments[service][name]
+		given := v.project.Services[service].Environment[name]
+		return v.namesFile(service, file) && !isWritten && given != nil && *given == ""
+	})
+}
+
 // Next returns the sources after a deployment. The services outside its scope keep the last ones.
 func (v *Variables) Next(last Sources, scope Scope) Sources {
 	next, deployed := Sources{}, v.deployed(scope)
@@ -203,19 +233,38 @@ func (v *Variables) Next(last Sources, scope Scope) Sources {
 // visibleKeys are the keys of a service whose values become part of its pods' manifests.
 var visibleKeys = []string{"command", "entrypoint", "healthcheck", "labels", "annotations"}
 
-// Findings name the local values that stored ones hide, and the values that end up outside a Secret.
+// confidential returns compose.Project.Confidential.
+func (v *Variables) confidential() map[string][]compose.Variable {
+	all := map[string][]compose.Variable{}
+	for service, uses := range v.uses {
+		for _, u := range uses {
+			if service != "" && (u.key == "deploy" || slices.Contains(visibleKeys, u.key)) && v.isSecret(u.name) {
+				key := "services." + service + "." + u.key
+				all[key] = append(all[key], compose.Variable{Name: u.name, Value: v.values[u.name]})
+			}
+		}
+	}
+	for _, list := range all {
+		slices.SortFunc(list, func(a, b compose.Variable) int { return cmp.Compare(a.Name, b.Name) })
+	}
+	return all
+}
+
+// isSecret is isConfidential for a variable that has a value, and is no switch such as AUTH_ENABLED.
+func (v *Variables) isSecret(name string) bool {
+	value := v.values[name]
+	return !slices.Contains([]string{"", "true", "false", "yes", "no", "on", "off", "0", "1"}, strings.ToLower(value)) && isConfidential(name, value)
+}
+
+// Findings name the local values that stored ones hide, and the values that end up outside a Secret. The conversion keeps secrets from that.
 func (v *Variables) Findings(scope Scope) (findings []compose.Finding) {
 	hidden := Sources{}
 	for _, service := range v.deployed(scope) {
 		names := slices.Clone(v.files[service][FromCluster])
-		visible, confidential := Sources{}, Sources{}
+		visible := Sources{}
 		for _, u := range v.uses[service] {
 			names = append(names, u.name)
-			switch value := v.values[u.name]; {
-			case value == "" || service == "" || !slices.Contains(visibleKeys, u.key):
-			case isConfidential(u.name, value):
-				confidential.add(u.key, u.name)
-			case v.sources[u.name] != FromShell:
+			if v.values[u.name] != "" && service != "" && !v.isSecret(u.name) && v.sources[u.name] != FromShell {
 				visible.add(u.key, u.name)
 			}
 		}
@@ -227,12 +276,6 @@ func (v *Variables) Findings(scope Scope) (findings []compose.Finding) {
 		for _, key := range visibleKeys {
 			const text = "the value of %s is stored outside a Secret, where everybody who may view the namespace reads it"
 			path := "services." + service + "." + key
-			if names := confidential[key]; len(names) > 0 {
-				findings = append(findings, compose.Finding{
-					Severity: compose.Warning, Key: path, Message: warning.Exposure.Textf(text, strings.Join(names, ", ")),
-					Remedy: "pass it in `environment`; a shell command reads it as $$" + names[0],
-				})
-			}
 			if names := visible[key]; len(names) > 0 {
 				findings = append(findings, compose.Finding{Key: path, Message: fmt.Sprintf(text, strings.Join(names, ", "))})
 			}

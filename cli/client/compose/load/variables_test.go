@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"unicode/utf16"
@@ -219,7 +220,7 @@ func TestMessagesHaveNoSecret(t *testing.T) {
 }
 
 func TestFindingsNameValuesOutsideSecrets(t *testing.T) {
-	_, v := mustLoad(t, Options{Environ: []string{"CI_TOKEN=t", "BUILD=7"}}, map[string]string{
+	project, v := mustLoad(t, Options{Environ: []string{"CI_TOKEN=t", "BUILD=7"}}, map[string]string{
 		".env": "PASSWORD=db\nDB_USER=shop\nDB=postgres://a:b@db/shop\nTAG=1", "base.yaml": "services: {base: {entrypoint: [run, $DB]}}",
 		"compose.yaml": `services:
   cache: {image: "a:$TAG", command: "serve --requirepass ${PASSWORD}", labels: ["token=$CI_TOKEN", "build=$BUILD"]}
@@ -230,10 +231,16 @@ func TestFindingsNameValuesOutsideSecrets(t *testing.T) {
 	for _, f := range v.Findings(everything) {
 		got = append(got, fmt.Sprint(f.Severity == compose.Warning, " ", f.Key, " ", strings.Fields(f.Message)[3]))
 	}
-	const want = "[true services.cache.command PASSWORD true services.cache.labels CI_TOKEN false services.db.healthcheck DB_USER " +
-		"true services.web.entrypoint DB]"
-	if fmt.Sprint(got) != want {
+	if want := "[false services.db.healthcheck DB_USER]"; fmt.Sprint(got) != want {
 		t.Errorf("the findings are %v, want %s", got, want)
+	}
+	got = nil
+	for key, secrets := range project.Confidential {
+		got = append(got, key+" "+secrets[0].Name)
+	}
+	slices.Sort(got)
+	if want := "[services.cache.command PASSWORD services.cache.labels CI_TOKEN services.web.entrypoint DB]"; fmt.Sprint(got) != want {
+		t.Errorf("the secrets are %v, want %s", got, want)
 	}
 }
 
@@ -290,5 +297,33 @@ func TestInSuggestions(t *testing.T) {
 	const want = "`peer up --stage test`, `peer compose --stage test up web`, `peer compose -p shop-test down`, `peer upgrade`"
 	if got := Stage("test").InSuggestions(message); got != want || Stage("").InSuggestions(message) != message {
 		t.Errorf("the message is %s", got)
+	}
+}
+
+func TestEmptiedFindsOnlySecretsThatNobodyRemoved(t *testing.T) {
+	const text = `services: {web: {image: a, env_file: web.env,
+  environment: {A: "${APP_KEY:-}", B: "${DEBUG:-}", C: "${DB:-}", D: "${MAIL_TOKEN:-}"}}}`
+	const url = "postgres://a:b@db/shop"
+	shell := []string{"APP_KEY=a", "DEBUG=1", "DB=" + url}
+	load := func(environ []string, dotEnv, webEnv string) *Variables {
+		_, v := mustLoad(t, Options{Environ: environ}, map[string]string{"compose.yaml": text, ".env": dotEnv, "web.env": webEnv})
+		return v
+	}
+	last := load(shell, "MAIL_TOKEN=a", "S3_SECRET=a").Next(nil, everything)
+	for name, c := range map[string]struct {
+		now  *Variables
+		want string
+	}{
+		"another shell":        {load(nil, "MAIL_TOKEN=a", "S3_SECRET=a"), "map[the shell:[APP_KEY DB]]"},
+		"without DEBUG":        {load([]string{shell[0], shell[2]}, "MAIL_TOKEN=a", "S3_SECRET=a"), "map[]"},
+		"moved into .env":      {load(nil, "MAIL_TOKEN=a\nAPP_KEY=a\nDB=a", "S3_SECRET=a"), "map[]"},
+		"lines have left":      {load(shell, "", ""), "map[]"},
+		"a pipeline's blanks":  {load(shell, "MAIL_TOKEN=", "S3_SECRET="), "map[.env:[MAIL_TOKEN] web.env:[S3_SECRET]]"},
+		"a blank in the shell": {load(append(shell[1:], "APP_KEY="), "MAIL_TOKEN=a", "S3_SECRET=a"), "map[the shell:[APP_KEY]]"},
+	} {
+		deployed := func(name string) string { return map[string]string{"DB": url}[name] }
+		if got := fmt.Sprint(c.now.Emptied(last, everything, deployed)); got != c.want {
+			t.Errorf("%s: emptied are %s, want %s", name, got, c.want)
+		}
 	}
 }

@@ -74,7 +74,7 @@ func readRelease(objects []manifest.Object) (*release, error) {
 			container := pod.Spec.Containers[0]
 			container.VolumeMounts = nil // `peer restart` delivers edited files
 			r.units = append(r.units, &unit{
-				id: Hash(nil, []any{o.Ref(), container}), service: service, workload: o, pod: pod, secret: r.secrets[environmentOf(container)],
+				id: Hash(nil, []any{o.Ref(), container}), service: service, workload: o, pod: pod, secret: r.secrets[EnvironmentOf(container)],
 			})
 		}
 	}
@@ -86,8 +86,8 @@ func readRelease(objects []manifest.Object) (*release, error) {
 	return r, nil
 }
 
-// environmentOf returns the name of the Secret with a container's environment, or "".
-func environmentOf(container corev1.Container) string {
+// EnvironmentOf returns the name of the Secret with a container's environment, or "".
+func EnvironmentOf(container corev1.Container) string {
 	for _, from := range container.EnvFrom {
 		if from.SecretRef != nil {
 			return from.SecretRef.Name
@@ -104,7 +104,7 @@ func environmentOf(container corev1.Container) string {
 // idsOf returns the IDs of a target's workload and Secret. An undo drops a Job, and keeps its Secret.
 func (r *release) idsOf(t Target) (ids []string) {
 	for _, u := range r.units {
-		if u.pod != nil && u.service == t.Service && environmentOf(u.pod.Spec.Containers[0]) == t.Secret {
+		if u.pod != nil && u.service == t.Service && EnvironmentOf(u.pod.Spec.Containers[0]) == t.Secret {
 			ids = append(ids, u.id)
 		}
 	}
