@@ -42,7 +42,7 @@ container/own:
   livenessProbe: null
 container/inherited: {readinessProbe: {exec: {command: [/bin/bash, -c, "true"]}, periodSeconds: 4, timeoutSeconds: 9, failureThreshold: 3}}
 Deployment/inherited: {metadata: {annotations: {compose.shoal.io/start-period: "60s, every 5s"}}}
-Deployment/own: {metadata: {annotations: null}}
+Deployment/own: {metadata: {annotations: {compose.shoal.io/start-period: null}}}
 container/disabled: {readinessProbe: null}
 container/none: {readinessProbe: null}`,
 	}, {
