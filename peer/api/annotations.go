@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -43,8 +44,8 @@ var annotationChecks = []func(runtime.Object) error{
 	annotations.CheckDNS,
 }
 
-// annotationWarnings warns about wrong values of the annotations that Shoal acts on. It refuses nothing: any annotation is valid in Kubernetes,
-// and an object that an older version stored must remain updatable.
+// annotationWarnings warns about wrong values of the annotations that Shoal acts on. It refuses only a new misspelling of one that protects
+// something: any annotation is valid in Kubernetes, and an object that an older version stored must remain updatable.
 type annotationWarnings struct{ *admission.Handler }
 
 func newAnnotationWarnings() annotationWarnings {
@@ -57,6 +58,9 @@ func (annotationWarnings) Validate(ctx context.Context, a admission.Attributes, 
 		return nil
 	}
 	if o, ok := a.GetObject().(metav1.Object); ok {
+		if err := checkProtections(o, a.GetOldObject()); err != nil {
+			return admission.NewForbidden(a, err)
+		}
 		warnOfSpelling(ctx, o.GetAnnotations())
 	}
 	checks := annotationChecks
@@ -78,7 +82,7 @@ func (annotationWarnings) Validate(ctx context.Context, a admission.Attributes, 
 		checks = []func(runtime.Object) error{reload.Check}
 	case *core.PersistentVolumeClaim:
 		if _, err := annotations.ParseBackup(o.Annotations); err != nil {
-			apiwarning.AddWarning(ctx, "", warning.Failed.Textf("%v", err))
+			apiwarning.AddWarning(ctx, "", warning.Ignored.Textf("%v", err))
 		}
 		return nil
 	default:
@@ -105,12 +109,37 @@ var userAnnotations = []string{
 	"endpoint-mode", "host-gateway", "concurrent-writers", "tmpfs", "max-restarts",
 }
 
-func warnOfSpelling(ctx context.Context, all map[string]string) {
-	for _, key := range slices.Sorted(maps.Keys(all)) {
-		if name, ours := strings.CutPrefix(key, "shoal.io/"); ours {
-			if meant := spelling.Nearest(name, userAnnotations); meant != "" && meant != name {
-				apiwarning.AddWarning(ctx, "", warning.Ignored.Textf("%s is unknown and has no effect: did you mean shoal.io/%s?", key, meant))
-			}
+// misspelt returns the annotation that a key resembles, or "".
+func misspelt(key string) string {
+	if name, ours := strings.CutPrefix(key, "shoal.io/"); ours {
+		if meant := spelling.Nearest(name, userAnnotations); meant != "" && meant != name {
+			return "shoal.io/" + meant
 		}
 	}
+	return ""
+}
+
+func warnOfSpelling(ctx context.Context, all map[string]string) {
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		if meant := misspelt(key); meant != "" {
+			apiwarning.AddWarning(ctx, "", warning.Ignored.Textf("%s is unknown and has no effect: did you mean %s?", key, meant))
+		}
+	}
+}
+
+// protections are the annotations without which a site is public, a hostname is open to other namespaces, or an image is deleted.
+var protections = []string{"shoal.io/login", "shoal.io/shared-with", "shoal.io/keep"}
+
+// checkProtections refuses a misspelt protection that the old object, which may be nil, does not have.
+func checkProtections(o metav1.Object, old runtime.Object) error {
+	var stored map[string]string
+	if old, exists := old.(metav1.Object); exists {
+		stored = old.GetAnnotations()
+	}
+	for _, key := range slices.Sorted(maps.Keys(o.GetAnnotations())) {
+		if _, isStored := stored[key]; !isStored && slices.Contains(protections, misspelt(key)) {
+			return fmt.Errorf("the annotation %s is unknown, and would protect nothing: write %s, or remove it", key, misspelt(key))
+		}
+	}
+	return nil
 }

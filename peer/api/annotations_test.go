@@ -84,3 +84,17 @@ func TestIngressBeyondALimitGetsAWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestMisspeltProtectionIsRefused(t *testing.T) {
+	namespace(t, "misspelt")
+	apply := []string{"-n", "misspelt", "apply", "-f", "-"}
+	ingress := func(key string) string {
+		return "{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: admin, annotations: {shoal.io/" + key + ": sso}}, " +
+			"spec: {defaultBackend: {service: {name: admin, port: {number: 80}}}}}"
+	}
+	kubectlFails(t, ingress("logn"), []string{"shoal.io/logn is unknown", "write shoal.io/login"}, apply...)
+	kubectl(t, ingress("login"), apply...)
+	kubectlFails(t, ingress("Login"), []string{"write shoal.io/login"}, apply...)
+	kubectlFails(t, ingress("shared_with"), []string{"write shoal.io/shared-with"}, apply...)
+	kubectl(t, ingress("compres"), apply...)
+}
