@@ -19,6 +19,8 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"shoal/internal/rules/delivery"
 )
 
 // kind is the type of an entry. The zero value is an entry that does not exist.
@@ -78,9 +80,6 @@ func (p plan) displaces(have tree) []string {
 	})
 }
 
-// databaseMarkers are files by which PostgreSQL, MySQL, MariaDB, MongoDB, LevelDB, RocksDB and Redis mark their directories.
-var databaseMarkers = []string{"PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger", "CURRENT", "appendonly.aof.manifest"}
-
 // sqliteSuffixes name the files that SQLite keeps beside a database.
 var sqliteSuffixes = []string{"-wal", "-shm", "-journal"}
 
@@ -88,7 +87,7 @@ var sqliteSuffixes = []string{"-wal", "-shm", "-journal"}
 func units(names []string) map[string]string {
 	databases := map[string]bool{}
 	for _, name := range names {
-		if slices.Contains(databaseMarkers, path.Base(name)) {
+		if delivery.MarksDatabase(path.Base(name)) {
 			databases[path.Dir(name)] = true
 		}
 	}
