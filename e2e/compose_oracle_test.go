@@ -368,7 +368,7 @@ func compareWithDocker(t *testing.T, c *cluster, daemon *dockerd, binary string)
 		port: "8081", hosts: []string{c.Peers[0].Address, c.Peers[1].Address}, client: c.Outside, clientAddress: outside,
 		up: func(dir string) (string, error) {
 			return runProgram(ctx, c.Peers[0].Host, dir, c.clientEnv(), binary, "up", "--yes", "--no-rollback", "--timeout=90s",
-				"--allow=file-conflict")
+				"--allow=file-conflict", "--allow=empty-volume") // for the file that both sides edit, and the volume with a name
 		},
 		run: func(project, service string, replica int, script string) (string, error) {
 			pods, err := c.livePods(ctx, project, service)
