@@ -131,7 +131,7 @@ func (b *backupCreateCommand) write(ctx context.Context, peer *adminapi.Client, 
 		return fmt.Errorf("no backup was made: %w", err)
 	}
 	fmt.Fprintf(std.Out, "%s: %s\nThe file has no volumes and no images: only backups to the `backup-to` location do.\n", name, summary)
-	if passphrase == "" {
+	if passphrase == "" && slices.Contains(b.Allow, "unencrypted") {
 		fmt.Fprintln(std.Err, warning.Accepted.Sentencef("%s.", unencrypted))
 	}
 	return nil

@@ -161,3 +161,13 @@ func TestRestartFailsWithoutTheEditsOfItsDirectory(t *testing.T) {
 		t.Errorf("in another checkout: %v", err)
 	}
 }
+
+func TestDownNeedsConsentToUnsavedPins(t *testing.T) {
+	a := newApp(t)
+	a.enter(map[string]string{"compose.yaml": `services: {web: {image: good, pull_policy: never}}`})
+	a.run(commandLine{line: "up --yes"}, true)
+	a.create(`{apiVersion: v1, kind: ConfigMap, metadata: {name: ` + releaseapi.OneOffPrefix + "pins." + a.namespace + `}, data: {pins: damaged}}`)
+	a.run(commandLine{line: "down --yes"}, false, "their pins cannot be saved", "--allow moved-tag")
+	a.want("deployments/web", namePath, "web")
+	a.run(commandLine{line: "down --yes --allow moved-tag"}, true, "Removed release")
+}

@@ -159,8 +159,8 @@ func (c *converter) checkSharedVolume(key, name string) {
 		return
 	}
 	c.result.Losses = append(c.result.Losses, Finding{
-		Severity: Warning, Key: key,
-		Message: warning.Accepted.Textf("a project in another namespace has the volume %s, and this one would get an empty one", name),
+		Key:     key,
+		Message: fmt.Sprintf("a project in another namespace has the volume %s, and this one would get an empty one", name),
 		Remedy:  "to share it, deploy this project to that namespace with -n, and name the claim with `external: true`; otherwise remove `name`",
 	})
 }

@@ -17,6 +17,7 @@ const (
 	riskInterruptJob  = "interrupt-job"
 	riskOlderCommit   = "older-commit"
 	riskMigration     = "migration"
+	riskMovedTag      = "moved-tag"
 	riskOtherBuild    = "other-build"
 	riskOtherOrigin   = "other-origin"
 	riskOtherCommit   = "other-commit"
@@ -24,8 +25,8 @@ const (
 )
 
 // Risks lists the values of --allow, for the command line's variable ${risks}.
-const Risks = "deployed-files,empty-volume,file-conflict,interrupt-job,lost-name,migration,older-commit,other-build,other-commit," +
-	"other-origin,plain-password,same-url,shared-resource,taken-port,unprotected,unset-variable,visible-secret"
+const Risks = "deployed-files,empty-volume,file-conflict,interrupt-job,lost-name,migration,moved-tag,older-commit,other-build," +
+	"other-commit,other-origin,plain-password,same-url,shared-resource,taken-port,unprotected,unset-variable,visible-secret"
 
 // consent asks about a risk to data, which --yes does not accept: scripts pass that flag on every run. remedy says how to avoid the risk.
 func (p *Project) consent(ctx context.Context, std stdio.Streams, risk, reason, remedy string) error {

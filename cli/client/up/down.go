@@ -17,7 +17,6 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
-	"shoal/internal/warning"
 	"shoal/peer/wire/releaseapi"
 )
 
@@ -69,10 +68,12 @@ func (c *DownCommand) Run(ctx context.Context, source *connect.Source, std stdio
 
 // prepareRemoval follows the confirmation.
 func (c *DownCommand) prepareRemoval(ctx context.Context, std stdio.Streams, t *target) error {
-	err := t.leavePins(ctx, c.editPins)
-	if err != nil && (c.MayBeAbsent || !apierrors.IsForbidden(err)) {
-		warning.WrongResult.Printf(std.Out, "the next release resolves the tags again, because their pins were not saved: %s",
-			stdio.Plain(err.Error()))
+	// Without its pin, a database could return in a version that rewrites its data.
+	if err := t.leavePins(ctx, c.editPins); err != nil && !c.AllVolumes {
+		reason := "the next release resolves the tags again, because their pins cannot be saved: " + err.Error()
+		if err := c.consent(ctx, std, riskMovedTag, reason, "remove the cause"); err != nil {
+			return err
+		}
 	}
 	if c.confirmed == nil {
 		return nil

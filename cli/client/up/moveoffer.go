@@ -77,8 +77,7 @@ func (c *Command) offerMoves(ctx context.Context, std stdio.Streams, d *deployme
 		}
 	}
 	if len(m.copied()) == 0 || !c.mayCopyData(std) {
-		m.warnOfWriters(std)
-		return m.refuseLeftData(std, c.DryRun)
+		return errors.Join(m.checkDeliveredWriters(std.Out), m.refuseLeftData(std, c.DryRun))
 	}
 	if err := cmp.Or(m.checkSources(ctx), m.chooseNodes(ctx)); err != nil {
 		err = fmt.Errorf("cannot copy this machine's data: %w", err)
@@ -217,18 +216,6 @@ func (m *moveIn) refuseLeftData(std stdio.Streams, dryRun bool) error {
 		return fmt.Errorf("%s: pass %s; nothing was changed", strings.Join(reasons, "; "), choice)
 	}
 	return nil
-}
-
-// warnOfWriters names the containers that may write to a directory which the release delivers.
-func (m *moveIn) warnOfWriters(std stdio.Streams) {
-	for _, t := range m.transfers {
-		for _, engine := range m.engines {
-			if writers := engine.Writers(t.data, m.files.Name, m.files.WorkingDir, engine); t.Delivered && len(writers) > 0 {
-				warning.WrongResult.Printf(std.Out, "%s", stdio.Plain(fmt.Sprintf("%s is copied while %s may write to it in %s; "+
-					"if it holds data, stop that container first", t.Name, strings.Join(writers, ", "), engine.Command)))
-			}
-		}
-	}
 }
 
 // checkSources refuses data that its engine cannot copy exactly, before any claim is created.

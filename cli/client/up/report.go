@@ -86,10 +86,10 @@ func serviceFindings(pods []corev1.Pod, events []corev1.Event, deploys func(serv
 		for _, event := range events {
 			switch {
 			case event.InvolvedObject.UID != pod.UID:
-			case event.Reason == annotations.SyncConflict:
-				conflict := compose.Finding{
-					Key: key + ".volumes", Message: event.Message,
-					Remedy: "to use yours, run `" + command + " PATH --overwrite`, and restart the service",
+			case event.Reason == annotations.SyncConflict, event.Reason == delivery.SyncPostponed:
+				conflict := compose.Finding{Key: key + ".volumes", Message: event.Message}
+				if event.Reason == annotations.SyncConflict {
+					conflict.Remedy = "to use yours, run `" + command + " PATH --overwrite`, and restart the service"
 				}
 				if hasEnded := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed; !hasEnded &&
 					deploys(pod.Labels[compose.ServiceLabel]) {
@@ -98,8 +98,8 @@ func serviceFindings(pods []corev1.Pod, events []corev1.Event, deploys func(serv
 				add(conflict)
 			case event.Reason == annotations.SyncRemoved:
 				add(compose.Finding{Key: key + ".volumes", Message: event.Message + "; `" + command + "` lists what can be restored"})
-			case event.Reason == delivery.SyncDiscarded, event.Reason == delivery.SyncPostponed:
-				add(compose.Finding{Severity: compose.Warning, Key: key + ".volumes", Message: warning.LostData.Textf("%s", event.Message)})
+			case event.Reason == delivery.SyncDiscarded: // only versions that a delivery has replaced
+				add(compose.Finding{Severity: compose.Warning, Key: key + ".volumes", Message: warning.Inherent.Textf("%s", event.Message)})
 			case event.Reason == delivery.SyncKept:
 				add(compose.Finding{Key: key + ".volumes", Message: event.Message})
 			}
