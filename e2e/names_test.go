@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -92,6 +93,7 @@ func TestComposeNames(t *testing.T) {
 		wants(t, p.shell(t, "web", "e2e get http://api:8080/"), "web")
 	})
 	t.Run("a password and sticky sessions", func(t *testing.T) { namesSticky(t, c) })
+	t.Run("a password stays out of the pod, and off plain HTTP", func(t *testing.T) { namesHidePassword(t, c) })
 	t.Run("URLs, the terminal and port-forward", func(t *testing.T) {
 		sites, asSites := tenant("sites", sitesServices)
 		namesURLs(t, sites, asSites)
@@ -113,6 +115,49 @@ func TestComposeNames(t *testing.T) {
 		wants(t, shop.peer(t, 0, "why -n shop ingress/web", asShop), "A pod of another namespace has port 80")
 		wants(t, shop.peer(t, 0, "up --dry-run --allow plain-password", asShop), "http://shop.example.test/ is not served on "+c.Peers[0].Name)
 	})
+}
+
+// withPasswords serves the password of its command line, and its health check passes only with that password.
+const withPasswords = `
+services:
+  vault:
+    image: "` + testImage + `"
+    pull_policy: never
+    entrypoint: [sh, -c, 'echo "$$0" >/tmp/given; exec e2e serve 8080', "${PASSWORD}"]
+    healthcheck: {test: "read given </tmp/given; test $$given = '${PASSWORD}'", timeout: 2s}
+    stop_grace_period: 1s
+    x-shoal: {url: auto, port: 8080, basic_auth: {user: anna, password: "${PASSWORD}"}}
+`
+
+func namesHidePassword(t *testing.T, c *cluster) {
+	const password = "hunter$$2"
+	p := newProject(t, c, "vault", map[string]string{"compose.yaml": withPasswords, ".env": "PASSWORD='" + password + "'"})
+	wants(t, p.peer(t, 0, "up --yes --timeout 2m"), "only over HTTPS")
+	wants(t, p.shell(t, "vault", "cat /tmp/given"), password)
+	if out := p.peer(t, 0, "ps --no-trunc") + p.peer(t, 0, "get pods,deployments -n vault -o yaml"); strings.Contains(out, "hunter") {
+		t.Error(safety.Exposure.Errorf("the role view reads the password:\n%s", out))
+	}
+	host := strings.TrimSpace(c.kubectl(t, "get", "ingress", "vault", "-n", "vault", "-o", "jsonpath={.spec.rules[0].host}"))
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		_, port, _ := net.SplitHostPort(address) // the transport has joined them
+		return c.Outside.Dial(ctx, network, net.JoinHostPort(c.Peers[0].Address, port))
+	}
+	selfSigned := &tls.Config{InsecureSkipVerify: true}
+	transport := &http.Transport{DialContext: dial, DisableKeepAlives: true, TLSClientConfig: selfSigned}
+	for scheme, want := range map[string]int{"http": http.StatusPermanentRedirect, "https": http.StatusUnauthorized} {
+		polling.Until(t, often, soon, fmt.Sprint(scheme, " responds with ", want), func(ctx context.Context) error {
+			response, err := transport.RoundTrip(must1(http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://"+host+"/", nil))(t))
+			if err != nil {
+				return err
+			}
+			defer response.Body.Close()
+			if response.StatusCode != want {
+				return fmt.Errorf("the status is %d", response.StatusCode)
+			}
+			return nil
+		})
+	}
+	p.peer(t, 0, "down --yes")
 }
 
 func namesSticky(t *testing.T, c *cluster) {
