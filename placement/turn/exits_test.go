@@ -16,6 +16,7 @@ import (
 	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/evacuation"
 	"shoal/internal/rules/exits"
+	"shoal/internal/rules/fencing"
 	"shoal/placement"
 	"shoal/placement/internal/world"
 )
@@ -310,4 +311,19 @@ func TestComposeJobNeverRunsBesideItself(t *testing.T) {
 	c.EndTerminating(nil)
 	c.pass(time.Minute)
 	c.wantRuns(2) // it was interrupted, and its file allows retries
+}
+
+// A tombstone has no volumes, so it needs no fencing.
+func TestTombstoneOfAnOnlyWriterGetsItsStatus(t *testing.T) {
+	d := seedService(1, true).(*appsv1.Deployment)
+	spec := &d.Spec.Template.Spec
+	spec.Volumes = []corev1.Volume{{Name: "share", VolumeSource: corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{Server: "nas", Path: "/rows"}}}}
+	spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "share", MountPath: "/rows"}}
+	c := newExitCluster(t, d)
+	c.evict(c.exit(c.Pods("ns")[0], 0, exits.ReasonExited))
+	c.pass(time.Second)
+	c.wantRuns(1)
+	if all := c.tombstones(); len(all) != 1 || !placement.Ready(all[0]) || all[0].Annotations[fencing.OnlyWriter] != "" {
+		t.Errorf("the tombstones are %+v", all)
+	}
 }

@@ -64,7 +64,8 @@ const upgradeRecheck = 30 * time.Second
 func (r *replicas) markOnlyWriter(v *placement.View, plan *placement.Plan, now time.Time) {
 	for _, p := range r.active {
 		marked := p.Object.Annotations[fencing.OnlyWriter] == "true"
-		if marked == r.onlyWriter || r.deleted[p] || exits.IsFinal(p.Object) || !metav1.IsControlledBy(p.Object, r.object) {
+		isOver := exits.IsFinal(p.Object) || exits.IsTombstone(p.Object)
+		if marked == r.onlyWriter || r.deleted[p] || isOver || !metav1.IsControlledBy(p.Object, r.object) {
 			continue
 		}
 		// For 0.7: a pod that runs is not exposed to the restarts of the upgrade, which could get it fenced.
