@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/watch"
 
@@ -22,12 +23,15 @@ import (
 // onlyReplica is a Deployment without a strategy that prefers a node. Its containers record their lives on the volume, and do not obey SIGTERM.
 func onlyReplica(name, volume, node string, version int) string {
 	return fmt.Sprintf(`
-{apiVersion: apps/v1, kind: Deployment, metadata: {name: %[1]s}, spec: {selector: {matchLabels: {app: %[1]s}}, template: {
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: %[1]s}
+spec: {selector: {matchLabels: {app: %[1]s}}, template: {
   metadata: {labels: {app: %[1]s, version: "%[4]d"}}, spec: {hostname: %[1]s, terminationGracePeriodSeconds: 3,
     affinity: {nodeAffinity: {preferredDuringSchedulingIgnoredDuringExecution: [{weight: 100,
       preference: {matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [%[3]s]}]}}]}},
     containers: [{name: main, image: %[5]q, args: [record, /record], volumeMounts: [{name: record, mountPath: /record}]}],
-    volumes: [{name: record, %[2]s}]}}}}
+    volumes: [{name: record, %[2]s}]}}}
 `, name, volume, node, version, testImage)
 }
 
@@ -90,23 +94,30 @@ services:
 	up(1)
 	server := c.readyPods(t, soon, ns, composepod.ServiceLabel+"=server", 1)[0]
 	c.podIs(t, ns, server.Name, "listening", composepod.MayListen)
-	changes, err := c.client.CoreV1().Pods(ns).Watch(t.Context(), metav1.ListOptions{TimeoutSeconds: new(int64(4 * soon.Seconds()))})
-	must(t, err)
-	defer changes.Stop()
+	before := must1(c.client.CoreV1().Pods(ns).List(t.Context(), metav1.ListOptions{}))(t)
 	if plan := up(2); strings.Count(plan, "stops first, with downtime: it listens on no port") != 1 {
 		t.Errorf("the plan does not say that only the worker stops first:\n%s", plan)
 	}
+	polling.Until(t, often, soon, "the old server is gone", func(ctx context.Context) error {
+		if _, err := c.client.CoreV1().Pods(ns).Get(ctx, server.Name, metav1.GetOptions{}); !apierrors.IsNotFound(err) {
+			return errNotYet
+		}
+		return nil
+	})
+	since := metav1.ListOptions{ResourceVersion: before.ResourceVersion, TimeoutSeconds: new(int64(soon.Seconds()))}
+	changes := must1(c.client.CoreV1().Pods(ns).Watch(t.Context(), since))(t)
+	defer changes.Stop()
 	history := map[string][]watch.EventType{}
 	for change := range changes.ResultChan() {
 		if pod, isPod := change.Object.(*corev1.Pod); isPod && change.Type != watch.Modified {
 			service := pod.Labels[composepod.ServiceLabel]
 			history[service] = append(history[service], change.Type)
 		}
-		if len(history["server"]) >= 3 && len(history["worker"]) >= 3 {
+		if len(history["server"]) >= 2 && len(history["worker"]) >= 2 {
 			break
 		}
 	}
-	if got := fmt.Sprint(history); got != "map[server:[ADDED ADDED DELETED] worker:[ADDED DELETED ADDED]]" {
+	if got := fmt.Sprint(history); got != "map[server:[ADDED DELETED] worker:[DELETED ADDED]]" {
 		t.Errorf("the pods came and went in this order: %s", got)
 	}
 }
