@@ -13,15 +13,15 @@ func TestWhichSocketsServe(t *testing.T) {
 		table, socket, descriptor string
 		hostNetwork, want         bool
 	}{
-		"a TCP port":                {table: "tcp", socket: "00000000:1538 00000000:0000 0A", want: true},
-		"a high TCP port":           {table: "tcp", socket: "00000000:C350 00000000:0000 0A", want: true},
-		"loopback":                  {table: "tcp", socket: "7F00007F:1538 00000000:0000 0A"},
-		"a connection":              {table: "tcp", socket: "0A00000A:1538 0B00000B:0050 01"},
-		"a UDP port":                {table: "udp", socket: "00000000:0035 00000000:0000 07", want: true},
-		"a DNS query":               {table: "udp", socket: "00000000:C350 00000000:0000 07"},
-		"a port of the host":        {table: "tcp", socket: "00000000:0016 00000000:0000 0A", descriptor: "socket:[7]", hostNetwork: true},
-		"its own port on the host":  {table: "tcp", socket: "00000000:0016 00000000:0000 0A", descriptor: "socket:[77]", hostNetwork: true, want: true},
-		"the container has no port": {table: "tcp"},
+		"a TCP port":           {table: "tcp", socket: "00000000:1538 00000000:0000 0A", want: true},
+		"a high TCP port":      {table: "tcp", socket: "00000000:C350 00000000:0000 0A", want: true},
+		"loopback":             {table: "tcp", socket: "7F00007F:1538 00000000:0000 0A"},
+		"a connection":         {table: "tcp", socket: "0A00000A:1538 0B00000B:0050 01"},
+		"a UDP port":           {table: "udp", socket: "00000000:0035 00000000:0000 07", want: true},
+		"a DNS query":          {table: "udp", socket: "00000000:C350 00000000:0000 07"},
+		"a port of the host":   {table: "tcp", socket: "00000000:0016 00000000:0000 0A", descriptor: "socket:[7]", hostNetwork: true},
+		"its own, on the host": {table: "tcp", socket: "00000000:0016 00000000:0000 0A", descriptor: "socket:[77]", hostNetwork: true, want: true},
+		"no socket":            {table: "tcp"},
 	} {
 		proc := t.TempDir()
 		if err := errors.Join(
