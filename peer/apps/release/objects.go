@@ -214,7 +214,9 @@ func (w writer) remove(ctx context.Context, item record.Item) (bool, error) {
 			return false, err
 		}
 	}
-	if err := deleteObject(ctx, client, live, w.dryRun); err != nil {
+	if err := deleteObject(ctx, client, live, w.dryRun); apierrors.IsNotFound(err) { // the last revision has just been pruned
+		return false, nil
+	} else if err != nil {
 		return false, fmt.Errorf("cannot delete it: %w", err)
 	}
 	return true, nil
