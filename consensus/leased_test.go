@@ -119,7 +119,8 @@ func TestOnlyReplicaReadsLocallyUntilItHasCompany(t *testing.T) {
 	consensustest.Found(t, a)
 	mustPut(t, a, 1, "k", "v")
 	eventually(t, "the only replica reads locally", func() error {
-		if mustGet(t, a, 1, "k", "v"); !consensus.Leased(a, 1) {
+		mustGet(t, a, 1, "k", "v")
+		if !consensus.Leased(a, 1) {
 			return errors.New("it has no lease")
 		}
 		return nil
@@ -127,7 +128,8 @@ func TestOnlyReplicaReadsLocallyUntilItHasCompany(t *testing.T) {
 	network.Open(t, "b", t.TempDir(), nil)
 	place(t, a, 1, voters("a", "b")...)
 	for range 20 {
-		if mustGet(t, a, 1, "k", "v"); consensus.Leased(a, 1) {
+		mustGet(t, a, 1, "k", "v")
+		if consensus.Leased(a, 1) {
 			t.Fatal("one of two voters relies on its clock")
 		}
 	}
