@@ -98,7 +98,7 @@ func (w *worker) do(ctx context.Context, pod *corev1.Pod, sandbox *engine.Sandbo
 	case plan.ResizePod:
 		return w.resizePod(ctx, pod, action)
 	case plan.Teardown:
-		err := w.rescueAll(ctx, pod) // For 0.7: its containers may have hidden a claim.
+		err := w.rescueAll(ctx, pod) // a container of 0.7 may have hidden a claim
 		if err == nil {
 			err = a.teardown(ctx, w.uid)
 		}

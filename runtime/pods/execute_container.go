@@ -21,7 +21,7 @@ func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, action pla
 	if err := w.etcFiles(pod); err != nil {
 		return nil, &failure{plan.ReasonCreateError, err}
 	}
-	if err := w.rescueImageVolumes(ctx, pod, c, false); err != nil { // For 0.7: its containers may have hidden a claim.
+	if err := w.rescueImageVolumes(ctx, pod, c, false); err != nil { // a container of 0.7 may have hidden a claim
 		return nil, w.startFailed(ctx, pod, c.Name, plan.ReasonCreateError, err)
 	}
 	spec, err := a.containerSpec(ctx, pod, c, action.Attempt, action.Image)

@@ -88,7 +88,7 @@ func (h *host) mounts(ctx context.Context, pod *corev1.Pod, c *corev1.Container,
 		_, err := os.Lstat(dir)
 		switch around, below := mountAround(&extended, target); {
 		case around != nil && below == "":
-		case !keepsWrites(pod, around) || !errors.Is(err, fs.ErrNotExist): // For 0.7: see rescueImageVolumes for a directory that exists.
+		case !keepsWrites(pod, around) || !errors.Is(err, fs.ErrNotExist): // see rescueImageVolumes for a directory that exists.
 			if err := os.MkdirAll(dir, 0o755); err != nil {
 				return nil, nil, fmt.Errorf("volumes of the image: %w", err)
 			}

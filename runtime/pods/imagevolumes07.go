@@ -1,6 +1,6 @@
 package pods
 
-// For 0.7: it gave each VOLUME a new directory at each container start, also below a claim, which the directory then hid. A container that
+// Shoal 0.7 gave each VOLUME a new directory at each container start, also below a claim, which the directory then hid. A container that
 // it started has its only data there. This file keeps that data, and moves it to the hidden volume.
 
 import (

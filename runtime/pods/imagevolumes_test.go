@@ -161,7 +161,7 @@ func TestImageVolumeLastsAsLongAsItsPod(t *testing.T) {
 	})
 }
 
-// For 0.7: its containers run on during the upgrade.
+// The containers of 0.7 run on during the upgrade.
 func TestFilesThatHidAClaimAreKept(t *testing.T) {
 	// start leaves a running container, with the directories that 0.7 would have given it.
 	start := func(r *rig) (v *volumeRig, pod *corev1.Pod, inClaim string) {

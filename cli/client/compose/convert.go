@@ -45,7 +45,7 @@ type converter struct {
 	volumeDefaults volumeDefaults
 	// shape is the result of hashShape when the Jobs were named.
 	shape string
-	// For 0.7: as07 is set in the conversion with which introduceDefaults compares.
+	// as07 is set in the conversion with which introduceDefaults compares.
 	as07 bool
 }
 
@@ -61,7 +61,7 @@ type service struct {
 	name, workload string
 	job, global    bool
 	aliases        []string
-	// For 0.7: former is the service as that version converts it, if introduceDefaults has needed that.
+	// former is the service as 0.7 converts it, if introduceDefaults has needed that.
 	former *service
 	// releaseHash is the value of releaseAnnotation, if the service's Job has one.
 	releaseHash string
@@ -96,7 +96,7 @@ type service struct {
 	rules   []annotations.SyncRule
 	// files are the targets of rules that deliver a single file.
 	files []string
-	// For 0.7: as07 is the converter's, and newDefaults are the reasons of hasNewDefault.
+	// as07 is the converter's, and newDefaults are the reasons of hasNewDefault.
 	as07        bool
 	newDefaults []string
 }

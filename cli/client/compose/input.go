@@ -269,7 +269,7 @@ type Result struct {
 	Uploads []Upload
 	// Mirrored are the claims whose deliveries have delivery.Offer.Mirror.
 	Mirrored []string
-	// For 0.7: Copies are the services with a loss because each pod has a copy of a writable path, by the names of their objects.
+	// Copies are the services with a loss because each pod has a copy of a writable path, by the names of their objects.
 	Copies []string
 	// SecretSources name the file, secret or config that each Secret holds, by the name of the Secret.
 	SecretSources map[string]string

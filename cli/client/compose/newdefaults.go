@@ -1,6 +1,6 @@
 package compose
 
-// For 0.7: some defaults have changed since, and so an unchanged project gets other pods. That must run no Job and no finished service again,
+// Some defaults have changed since 0.7, and so an unchanged project gets other pods. That must run no Job and no finished service again,
 // and destroy no files. To tell such changes from the user's, the project is also converted as 0.7 did. Those objects are never deployed anew.
 
 import (

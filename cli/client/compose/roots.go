@@ -97,7 +97,7 @@ func (s *service) mustStayCopy(v types.ServiceVolumeConfig) bool {
 	return (v.ReadOnly || s.as07) && s.avoidsClaim(v)
 }
 
-// sharesWrites reports whether a writable path with files gets a claim. For 0.7: it made a copy for each pod instead.
+// sharesWrites reports whether a writable path with files gets a claim. Releases up to 0.7 made a copy for each pod instead.
 func (s *service) sharesWrites(b bind) bool {
 	return !s.avoidsClaim(b.ServiceVolumeConfig) || s.hasNewDefault(b.name+" is now a claim, which keeps what the service writes")
 }

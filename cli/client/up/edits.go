@@ -99,7 +99,7 @@ func mountsLocalFiles(files *compose.Project, services []string) bool {
 	return false
 }
 
-// For 0.7: its copies take no edits, and a restart would delete what the pods wrote.
+// The copies that 0.7 has deployed take no edits, and a restart would delete what the pods wrote.
 var errCopies = errors.New("each pod has its own copy of a writable path, so nothing was changed: `peer up` says how to save those")
 
 // prepareEdits fills d with the deployed objects, in which the services have this machine's files. It returns the services that change.
