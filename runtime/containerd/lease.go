@@ -60,10 +60,10 @@ func (l *lease) Restarting(until time.Time) error {
 
 // Exempt says whether a pod with an identity keeps running, and may restart, without the node's lease.
 func (e *Engine) Exempt(podUID string, exempt bool) error {
-	err := e.lease.fence.SetExempt(podUID, exempt)
+	err := e.fence.SetExempt(podUID, exempt)
 	// For 0.7: its sandbox of a pod with only an NFS share has no identity, so the watchdog does not know it yet.
-	if s := e.table.sandbox(podUID); err == nil && s != nil && !s.Identity && !exempt {
-		err = e.lease.fence.Add(e.lease.fenced(s))
+	if s := e.sandbox(podUID); err == nil && s != nil && !s.Identity && !exempt {
+		err = e.fence.Add(e.lease.fenced(s))
 	}
 	if err != nil {
 		return fmt.Errorf("fencing exemption: %w", failure.Disk(err))

@@ -48,11 +48,7 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 	if in.Cluster, err = d.survey(ctx, project, d.images.readCluster); err != nil {
 		return err
 	}
-	d.deployed = len(in.Cluster.Workloads) > 0
-	for i, w := range in.Cluster.Workloads { // a service that runs again anyway need not keep its pod
-		in.Cluster.Workloads[i].Exited = w.Exited && !slices.Contains(c.Docker.Exited, w.Labels[compose.ServiceLabel])
-	}
-	d.backedUp = in.Cluster.Storage.BackedUp
+	c.noteCluster(d, &in.Cluster)
 	c.acceptRisks(std, &in)
 	in.Salt = []byte(d.images.next.Salt)
 	d.images.keepOwner()
@@ -103,6 +99,14 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 		return err
 	}
 	return d.keepFinished(ctx, in.Cluster, c.Docker.Exited)
+}
+
+// noteCluster gives the deployment what it needs from the first survey.
+func (c *Command) noteCluster(d *deployment, cluster *compose.Cluster) {
+	d.deployed, d.backedUp = len(cluster.Workloads) > 0, cluster.Storage.BackedUp
+	for i, w := range cluster.Workloads { // a service that runs again anyway need not keep its pod
+		cluster.Workloads[i].Exited = w.Exited && !slices.Contains(c.Docker.Exited, w.Labels[compose.ServiceLabel])
+	}
 }
 
 // acceptRisks tells the converter which risks the user has accepted, or can be asked about.

@@ -161,7 +161,7 @@ const (
 	InterruptParameter = "interruptJobs"
 )
 
-// AllowEmptyParameter, set to "true", lets an undo put workloads on claims that lack their former data. A plan says in Result.EmptyClaims
+// AllowEmptyParameter lets an undo put workloads on claims that lack their former data, if it is "true". A plan says in Result.EmptyClaims
 // whether its commit needs that.
 const AllowEmptyParameter = "allowEmpty"
 
