@@ -36,11 +36,12 @@ func TestBackupCommandForms(t *testing.T) {
 	calls := backupCalls{make(chan string, 10)}
 	startSocket(t, dir, adminapi.Calls{Backups: calls})
 	const create = "list,make,list" // it names the backups that the retention has removed
+	const plain = " --allow unencrypted"
 	for line, want := range map[string]string{
 		"backup": "list", "backup list": "list", "backup list -o json": "list",
-		"backup create":          create,
-		"backup create a.backup": "write", "backup a.backup": "write", "backup --force nightly": "write",
-		"backup ./list": "write", "backup -": "write",
+		"backup create":                  create,
+		"backup create a.backup" + plain: "write", "backup a.backup" + plain: "write", "backup --force nightly" + plain: "write",
+		"backup ./list" + plain: "write", "backup -" + plain: "write", "backup create a.backup": "--allow unencrypted",
 		"backup ls": "looks like a command", "backup restore": "looks like a command", "backup create now": "looks like a command",
 		"backup key list": "looks like a command", "backup key create": "looks like a command", "backup --force list": "flag --force",
 		"backup lsit": "did you mean `peer backup list`", "backup create --force": "need a file", "backup --force": "need a file",
