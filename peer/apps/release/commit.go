@@ -36,6 +36,8 @@ type draft struct {
 	reverting bool
 	origin    *releaseapi.Origin
 	commit    *releaseapi.GitCommit
+	// finished are the Compose services that an undo must not run again.
+	finished []releaseapi.Ref
 	// abandoned are the unfinished Jobs that the draft drops or changes. They stop in the commit, and not beside their successors.
 	abandoned []releaseapi.Ref
 	// storeVariables is set if the draft deploys or reverts stored variables. Its writes are part of the transaction.
@@ -223,7 +225,7 @@ func (s *session) collect(ctx context.Context, d *draft, all map[string]record.H
 	b := &batch{
 		writer: writer{
 			session: s, dryRun: dryRun, revision: h.Last + 1, reverting: d.reverting, removesClaims: d.RemoveClaims, handover: &handover{},
-			untouched: d.Untouched,
+			untouched: d.Untouched, finished: d.finished,
 		},
 		changes:  slices.Clone(cluster.changes),
 		problems: slices.Concat(d.problems, cluster.problems),

@@ -30,6 +30,8 @@ type writer struct {
 	reverting bool
 	// untouched is Request.Untouched.
 	untouched []releaseapi.Ref
+	// finished is that of the draft.
+	finished []releaseapi.Ref
 	// removesClaims lets the garbage collector delete the claims that a deleted object owns.
 	removesClaims bool
 	// handover is required by apply.
@@ -65,6 +67,8 @@ func (w writer) apply(ctx context.Context, o manifest.Object) (change releaseapi
 		change, after, err = w.applyJob(ctx, client, o, live)
 	case live != nil && hasStopMark(live):
 		change, after, err = w.applyStopped(ctx, client, o, live)
+	case slices.Contains(w.finished, o.Ref()):
+		change, after, err = w.applyFinished(ctx, client, o, live)
 	default:
 		change, after, err = w.applyManifest(ctx, client, o, live)
 	}

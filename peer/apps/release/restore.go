@@ -1,6 +1,7 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -111,7 +112,7 @@ func (s *session) restoreNamespace(ctx context.Context, request releaseapi.UndoR
 				}
 			}
 		}
-		created, err := s.recreateAll(ctx, wanted.objects, dryRun, exists || !dryRun)
+		created, err := s.recreateAll(ctx, wanted.objects, d.begun, dryRun, exists || !dryRun)
 		result.Changes = append(result.Changes, created...)
 		result.Unrestored = len(wanted.objects) - len(created)
 		return err
@@ -244,7 +245,8 @@ func restoredRecord(kv store.KV) *record.Record {
 
 // recreateAll creates the objects that do not exist. An object that is refused becomes a warning, so that it does not keep the others from
 // returning. reachable is false in a plan for a namespace that does not exist, where the API accepts no dry run.
-func (s *session) recreateAll(ctx context.Context, objects []version, dryRun, reachable bool) (changes []releaseapi.Change, err error) {
+func (s *session) recreateAll(ctx context.Context, objects []version, deleted store.Revision,
+	dryRun, reachable bool) (changes []releaseapi.Change, err error) {
 	for _, v := range objects {
 		resource, err := s.resourceOf(ctx, v.Object)
 		if err == nil && !s.may(ctx, "get", resource.GroupResource(), "", "") {
@@ -258,7 +260,7 @@ func (s *session) recreateAll(ctx context.Context, objects []version, dryRun, re
 		if live != nil {
 			change, err = s.restoreExisting(ctx, v, live, dryRun)
 		} else if err == nil {
-			if err = s.prepare(ctx, &v); err == nil && reachable {
+			if err = cmp.Or(s.prepare(ctx, &v), s.stopIfFinished(ctx, &v, deleted)); err == nil && reachable {
 				err = s.recreate(ctx, v, dryRun)
 			}
 		}

@@ -39,7 +39,7 @@ func (b *batch) warnOfRisks(ctx context.Context, d *draft, h record.History) err
 			if err := b.acceptEmpty(o.Ref(), "was deleted, and starts empty"); err != nil {
 				return err
 			}
-		case d.reverting && data != "" && (restarts || action == releaseapi.Create):
+		case d.reverting && data != "" && (restarts || action == releaseapi.Create) && !slices.Contains(d.finished, o.Ref()):
 			untouched := func(t writers.Target) bool { return !slices.ContainsFunc(written, t.Overlaps) }
 			if shared := slices.DeleteFunc(manifest.HoldingsOf(o).Targets, untouched); len(shared) > 0 {
 				b.warnOfDowngrade(o.Ref(), describeData(shared))

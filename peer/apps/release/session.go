@@ -18,6 +18,7 @@ import (
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	"k8s.io/client-go/dynamic"
 
+	"shoal/consensus/store"
 	"shoal/internal/sleep"
 	"shoal/internal/warning"
 	"shoal/peer/api/storage"
@@ -38,6 +39,8 @@ type session struct {
 	sets   *appsv1.ReplicaSetList
 	// reverted are the objects that the current attempt has given an earlier version.
 	reverted []manifest.Object
+	// deletedPods is the last result of podsDeletedSince, by its revision.
+	deletedPods map[store.Revision][]corev1.Pod
 	// interruptsJobs is releaseapi.InterruptParameter.
 	interruptsJobs bool
 	// allowsEmpty is set by releaseapi.AllowEmptyParameter, and for a plan. emptyClaims are those of the current attempt.

@@ -36,6 +36,22 @@ func hasStopMark(live *unstructured.Unstructured) bool {
 	return canStop(live.GroupVersionKind().GroupKind()) && live.GetAnnotations()[releaseapi.StoppedAnnotation] != ""
 }
 
+// asStopped returns a copy of a workload as `peer stop` would leave it.
+func asStopped(o manifest.Object) (_ manifest.Object, err error) {
+	switch o.Unstructured = o.DeepCopy(); o.Kind() {
+	case manifest.Deployment:
+		err = unstructured.SetNestedField(o.Object, int64(0), "spec", "replicas")
+	case manifest.DaemonSet:
+		err = unstructured.SetNestedField(o.Object, "true", stopSelector...)
+	case manifest.CronJob:
+		err = unstructured.SetNestedField(o.Object, true, "spec", "suspend")
+	}
+	if err != nil {
+		return o, err
+	}
+	return o, unstructured.SetNestedField(o.Object, "true", "metadata", "annotations", releaseapi.StoppedAnnotation)
+}
+
 // applyStopped writes the manifest of a workload that `peer stop` has marked. A rollback and an undo change its version, but leave it stopped:
 // its owner may be working on its data.
 func (w writer) applyStopped(ctx context.Context, client dynamic.ResourceInterface, o manifest.Object,
@@ -44,13 +60,7 @@ func (w writer) applyStopped(ctx context.Context, client dynamic.ResourceInterfa
 	stopped := manifest.Replicas(before) == 0 || before.Text(stopSelector...) != ""
 	if stopped && w.reverting {
 		w.warn(warning.Surprise, "%s stays stopped; `peer start` starts it", o.Ref())
-		switch o.Unstructured = o.DeepCopy(); o.Kind() {
-		case manifest.Deployment:
-			err = unstructured.SetNestedField(o.Object, int64(0), "spec", "replicas")
-		case manifest.CronJob:
-			err = unstructured.SetNestedField(o.Object, true, "spec", "suspend")
-		}
-		if err != nil {
+		if o, err = asStopped(o); err != nil {
 			return change, nil, err
 		}
 		return w.applyManifest(ctx, client, o, live)

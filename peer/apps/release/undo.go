@@ -211,6 +211,9 @@ func (s *session) undoRelease(ctx context.Context, request releaseapi.UndoReques
 	}
 	d := &draft{name: name, Set: manifest.Set{Objects: objects}, reverting: true, origin: good.Origin, commit: good.Commit}
 	d.Request = releaseapi.Request{Base: request.Base, ID: request.ID}
+	if d.finished, err = s.finishedIn(ctx, all[name], good, objects); err != nil {
+		return nil, err
+	}
 	reverted, err := s.undoVariables(ctx, d, all[name].Current(), good, dryRun)
 	if err != nil {
 		return nil, err

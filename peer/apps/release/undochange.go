@@ -263,6 +263,9 @@ func (s *session) undoDeletion(ctx context.Context, e edit, old version, live *u
 	if err := s.prepare(ctx, &old); err != nil {
 		return nil, err
 	}
+	if err := s.stopIfFinished(ctx, &old, e.first.Revision-1); err != nil {
+		return nil, err
+	}
 	s.reverted = append(s.reverted, old.Object)
 	return &releaseapi.Change{Ref: old.Ref(), Action: releaseapi.Create}, s.recreate(ctx, old, dryRun)
 }
