@@ -134,7 +134,9 @@ func (c *converter) findHostLosses(group []*service, node string) {
 				c.result.Losses = append(c.result.Losses, Finding{
 					Key:     s.key("volumes"),
 					Message: fmt.Sprintf("the service moves to the node %s; the data stays in the %s on %s", node, path, was),
-					Remedy:  fmt.Sprintf("keep x-shoal.host at %s, or stop the service and copy the files to %s first", homes[0], node),
+					// The cluster cannot see that the files were copied, so the copy alone does not end the refusal.
+					Remedy: fmt.Sprintf("to move it, run `peer stop %s`, copy the files to %s, and deploy again with `--allow empty-volume`; "+
+						"otherwise keep x-shoal.host at %s", s.Name, node, homes[0]),
 				})
 			}
 		}

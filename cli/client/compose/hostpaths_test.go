@@ -114,6 +114,9 @@ func TestAnotherHostNeedsConsent(t *testing.T) {
 	} {
 		result := example{compose: test.after, cluster: runningOn(t, example{compose: test.before}, "node-1")}.convert(t)
 		loses := strings.Contains(fmt.Sprint(result.Losses), "moves to the node node-2; the data stays in the host path /srv/db on node-1")
+		if loses && !strings.Contains(result.Losses[0].Remedy, "copy the files to node-2, and deploy again with `--allow empty-volume`") {
+			t.Errorf("the remedy is not the whole way out: %s", result.Losses[0].Remedy)
+		}
 		if result.Err() != nil || loses != test.loses || !loses && len(result.Losses) > 0 {
 			t.Errorf("%s after %s: %v, %v", test.after, test.before, result.Losses, result.Err())
 		}

@@ -171,6 +171,7 @@ func (c *converter) loseFiles(s *service, target, how string) {
 	c.result.Losses = append(c.result.Losses, Finding{
 		Key:     s.key("volumes"),
 		Message: fmt.Sprintf("what the service wrote to %s is only in its pods, so the restart deletes it", target),
-		Remedy:  fmt.Sprintf("first save it with `peer compose cp %s:%s DESTINATION`, %s", s.Name, target, how),
+		Remedy: fmt.Sprintf("first save it with `peer compose cp %s:%s DESTINATION`, %s; once it is saved, deploy with `--allow empty-volume`",
+			s.Name, target, how),
 	})
 }
