@@ -99,3 +99,47 @@ services:
 	a.wantEnvironment(map[string]string{"LEVEL": "debug", "SHOAL_WORD_1": "--pass=hunter2"})
 	a.run(deploying(project), true, "No changes")
 }
+
+func TestNamesakeWithFewerServicesRemovesNothing(t *testing.T) {
+	a := newApp(t)
+	const db = `db: {image: good, pull_policy: never, volumes: ["rows:/rows"]}`
+	a.enter(map[string]string{"compose.yaml": `{services: {` + db + `, web: {image: good, pull_policy: never}}, volumes: {rows: {}}}`})
+	a.run(commandLine{line: "up --yes"}, true)
+	a.enter(map[string]string{"compose.yaml": `{services: {` + db + `}, volumes: {rows: {}}}`})
+	a.run(commandLine{line: "compose up -d --force-recreate"}, true) // it removes nothing, and must not clear the way
+	for _, line := range []string{"down -v --yes", "down --yes", "up --yes", "compose down -v --yes", "compose up -d --remove-orphans"} {
+		a.run(commandLine{line: line}, false, "(service web)", "--allow other-origin")
+	}
+	a.write("compose.yaml", `services: {db: {image: "${UNSET:?}"}}`)
+	a.run(commandLine{line: "down --yes"}, false, "(service web)")
+	a.write("compose.yaml", `{services: {`+db+`}, volumes: {rows: {}}}`)
+	a.want("deployments/web", namePath, "web")
+	a.run(commandLine{line: "up --yes --allow other-origin"}, true)
+	a.run(commandLine{line: "down --yes"}, true)
+}
+
+func TestSecretIsNotEmptiedOrReplacedByItsDefault(t *testing.T) {
+	a := newApp(t)
+	a.enter(map[string]string{"key": "k", "compose.yaml": `
+services: {web: {image: good, pull_policy: never, secrets: [tok, key], environment: {P: "${DB_PASSWORD:-changeme}", API_TOKEN: "${T:-x}"}}}
+secrets: {tok: {environment: TOK}, key: {file: key}}`})
+	deploy := commandLine{line: "up --yes"}
+	t.Setenv("TOK", "a")
+	t.Setenv("DB_PASSWORD", "hunter2")
+	t.Setenv("T", "a long one")
+	a.run(deploy, true)
+	t.Setenv("TOK", "")
+	a.run(deploy, false, "TOK from the shell", "--allow unset-variable")
+	t.Setenv("TOK", "a")
+	apitest.Must(0, os.Unsetenv("DB_PASSWORD"))(t)
+	a.run(deploy, false, "DB_PASSWORD from the shell", "--allow unset-variable")
+	t.Setenv("DB_PASSWORD", "hunter2")
+	apitest.Must(0, os.Unsetenv("T"))(t)
+	a.run(deploy, false, "had T from the shell", "--allow unset-variable")
+	t.Setenv("T", "a long one")
+	a.write("key", "")
+	a.run(deploy, false, "key is empty", "--allow unset-variable")
+	a.run(commandLine{line: "up --yes --allow unset-variable"}, true)
+	a.run(deploy, true, "No changes")
+	a.wantEnvironment(map[string]string{"P": "hunter2"})
+}

@@ -35,6 +35,9 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 		}
 		in.Project = project
 	}
+	if err := c.checkNamesake(ctx, std, d); err != nil {
+		return err
+	}
 	if in.Parent, err = c.readParent(ctx, std.Err, d.target, options, project); err != nil {
 		return err
 	}
@@ -158,6 +161,9 @@ func (c *Command) checkBeforeBuilding(ctx context.Context, std stdio.Streams, d 
 	if result.Err() != nil {
 		printFindings(std.Err, slices.DeleteFunc(d.redacted(result.Findings), func(f compose.Finding) bool { return f.Severity == compose.Note }))
 		return nil, result.Err()
+	}
+	if err := c.checkSecretFiles(ctx, std, d, in.Project, result); err != nil {
+		return nil, err
 	}
 	return findings, c.consentToTakeovers(ctx, std, d, compose.Takeovers(in, result))
 }

@@ -165,6 +165,9 @@ func (c *DownCommand) request(ctx context.Context, std stdio.Streams, t *target)
 		if err := c.checkOrigin(ctx, std, t, cmp.Or(project, namedProject(t.id))); err != nil {
 			return request, err
 		}
+		if err := c.consentToNamesake(ctx, std, t, t.namesake.lacking()); err != nil {
+			return request, err
+		}
 		t.releases.Origin = nil // the data that stays is that of the deployed project
 	}
 	if !request.RemoveClaims {

@@ -49,6 +49,7 @@ func (p *Project) checkOrigin(ctx context.Context, std stdio.Streams, t *target,
 	}
 	if isStranger, err := t.isStranger(ctx); !isStranger {
 		if err == nil && load.HasFile(deployed.Origin.Directory) { // one user's copy looks like a namesake
+			t.noteNamesake(ctx, deployed.Origin.Directory, project)
 			warning.Inherent.Printf(std.Out, "release %s was deployed from %s; if that is another project, give this one a name of its own with -p",
 				t.release, stdio.Plain(deployed.Origin.Directory))
 		}

@@ -107,6 +107,8 @@ type target struct {
 	lacksRoutes bool
 	// checkout is set by recordCommit.
 	checkout workTree
+	// namesake is set by checkOrigin, and may stay nil.
+	namesake *namesake
 	// id is what selected the release, and clusterName is Location.Cluster.
 	id          load.Identity
 	clusterName string

@@ -47,6 +47,9 @@ func (a *App) Remove(ctx context.Context, std stdio.Streams, r Removal) error {
 		c.editPins = dropImages(a.Files, r.Services, r.Images == "local")
 	}
 	t := a.target
+	if err := a.flags.consentToNamesake(ctx, std, t, t.namesake.lacking()); err != nil {
+		return err
+	}
 	t.releases.Origin = nil // the data that stays is that of the deployed project
 	if !r.Whole {
 		return c.removePart(ctx, std, t, r)

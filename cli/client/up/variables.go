@@ -154,6 +154,40 @@ func (c *Command) checkVariables(ctx context.Context, std stdio.Streams, d *depl
 	return findings, err
 }
 
+// checkSecretFiles asks for consent if an empty file would replace a deployed secret. A pipeline writes one from a variable that it lacks.
+func (c *Command) checkSecretFiles(ctx context.Context, std stdio.Streams, d *deployment, project *compose.Project, result *compose.Result) error {
+	for _, name := range slices.Sorted(maps.Keys(project.Secrets)) {
+		local := project.Paths[project.Secrets[name].File]
+		target, isUsed := result.Targets["secrets."+name]
+		if !isUsed || local.Kind != compose.File || local.Size > 0 {
+			continue
+		}
+		hasContent, err := d.hasDeployedContent(ctx, target.Prefix)
+		if hasContent {
+			reason := fmt.Sprintf("%s is empty, so the services would lose the secret %s", local.Name, name)
+			err = c.consent(ctx, std, riskUnsetVariable, reason, "restore the file")
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasDeployedContent reports whether the applied revision has a Secret with a stem that is not empty.
+func (t *target) hasDeployedContent(ctx context.Context, stem string) (bool, error) {
+	_, parts, err := t.readCurrent(ctx)
+	i := slices.IndexFunc(parts, func(p compose.Part) bool { return p.Kind == "Secret" && variables.Stem(p.Name) == stem })
+	if i < 0 {
+		return false, err
+	}
+	secret, err := t.readSecret(ctx, parts[i].Name)
+	if err != nil {
+		return false, err
+	}
+	return slices.ContainsFunc(slices.Collect(maps.Values(secret.Data)), func(content []byte) bool { return len(content) > 0 }), nil
+}
+
 func describeSources(sources load.Sources) string {
 	var parts []string
 	for _, source := range slices.Sorted(maps.Keys(sources)) {

@@ -184,12 +184,31 @@ func (v *Variables) Emptied(last Sources, scope Scope, deployed func(name string
 			_, isSet := v.values[name]
 			isLost := slices.Contains(dropped[source], name) && (isSet || !isRead) || v.isBlankIn(source, name, scope)
 			isStored := source == FromCluster || v.sources[name] == FromCluster
-			if isLost && !isStored && !slices.Contains(missing[source], name) && isConfidential(name, deployed(name)) {
+			if isLost && !isStored && !slices.Contains(missing[source], name) && v.wasSecret(name, scope, deployed) {
 				emptied.add(source, name)
 			}
 		}
 	}
 	return emptied
+}
+
+// wasSecret reports whether a variable held a secret. Whatever its own name, it did if it fills one of the project's secrets, or an entry of an
+// environment that has the name and the length of one.
+func (v *Variables) wasSecret(name string, scope Scope, deployed func(name string) string) bool {
+	for key, fields := range v.fileObjects {
+		if strings.HasPrefix(key, "secrets.") && fields["environment"] == name {
+			return true
+		}
+	}
+	for _, service := range v.deployed(scope) {
+		for key, value := range v.environments[service] {
+			text, _ := value.(string)
+			if slices.Equal(referencesIn(text), []string{name}) && isConfidential(key, "") && len(deployed(key)) >= leastSecret {
+				return true
+			}
+		}
+	}
+	return isConfidential(name, deployed(name))
 }
 
 // isBlankIn reports whether a service with an env file gets a variable without a value.
