@@ -20,8 +20,10 @@ import (
 	"shoal/internal/rules/delivery"
 	"shoal/internal/rules/evacuation"
 	"shoal/internal/rules/exits"
+	"shoal/internal/rules/hostdata"
 	"shoal/internal/rules/imagename"
 	"shoal/internal/rules/networks"
+	"shoal/internal/rules/probing"
 	"shoal/internal/rules/reload"
 	"shoal/internal/rules/rollout"
 	"shoal/mesh/cni"
@@ -175,6 +177,25 @@ func parserCases(t *testing.T) []parserCase {
 			},
 		},
 		{
+			places: []string{"internal/rules/annotations MaxRestarts"},
+			keys:   []string{annotations.MaxRestarts},
+			parse:  checkWorkloadAndService,
+		},
+		{
+			places: []string{"internal/rules/probing composepod.StartPeriodAnnotation"},
+			keys:   []string{composepod.StartPeriodAnnotation},
+			parse: func(all map[string]string) {
+				probe := &corev1.Probe{ProbeHandler: corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"true"}}}}
+				pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{composepod.ServiceLabel: "web"}, Annotations: all}}
+				probing.ScheduleOf(pod, &corev1.Container{StartupProbe: probe, ReadinessProbe: probe})
+			},
+		},
+		{
+			places: []string{"placement/workload hostdata.Node"},
+			keys:   []string{hostdata.Node},
+			parse:  planStatefulSet,
+		},
+		{
 			places: []string{"internal/rules/evacuation Surge"},
 			keys:   []string{evacuation.Surge},
 			parse: func(all map[string]string) {
@@ -216,6 +237,8 @@ var exempt = map[string][]string{
 		"peer/volume/controller volume.AnnStorageProvisioner", "peer/console/impact storagehelpers.AnnStorageProvisioner",
 		"peer/console/impact storagehelpers.AnnDynamicallyProvisioned",
 		"peer/node records.ProblemsAnnotation", "internal/rules/composepod ReplicaClaimAnnotation",
+		"peer/apps/release/composediff hostdata.ComposeNode", "placement/workload hostdata.ComposeNode",
+		"placement/workload composepod.StartPeriodAnnotation",
 	},
 	"only the command `peer migrate check` reads it, from another cluster": {
 		`peer/admin/migration "k3s.io/node-args"`, `peer/admin/migration "kubernetes.io/ingress.class"`,
@@ -299,6 +322,16 @@ func planDeployment(all map[string]string) {
 		view.Upsert(set)
 	}
 	workload.PlanDeployment(view, d, time.Unix(0, 0))
+}
+
+func planStatefulSet(all map[string]string) {
+	d, view := deployment(nil), placement.NewView()
+	set := &appsv1.StatefulSet{
+		ObjectMeta: d.ObjectMeta, Spec: appsv1.StatefulSetSpec{Replicas: d.Spec.Replicas, Selector: d.Spec.Selector, Template: d.Spec.Template},
+	}
+	set.Annotations = all
+	view.Upsert(set)
+	workload.PlanStatefulSet(view, set, time.Unix(0, 0))
 }
 
 // oneService is a cluster without Secrets and ConfigMaps.
