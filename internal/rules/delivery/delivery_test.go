@@ -167,8 +167,8 @@ func TestLargeTreesFitIntoAnnotations(t *testing.T) {
 		after := tree(packages - 1)
 		next, outcome := s.release("2", Offer{Files: after})
 		deletions, _ := outcome.Lines("./app")
-		if want := fmt.Sprint("deletes from the volume: the files that left ./app/vendor/", packages-1); !slices.Equal(deletions, []string{want}) ||
-			next.Delete.Cover("vendor/uploads/photo") {
+		want := fmt.Sprintf("deletes from the volume: the files that left ./app/vendor/%d (except what a service has changed)", packages-1)
+		if !slices.Equal(deletions, []string{want}) || next.Delete.Cover("vendor/uploads/photo") {
 			t.Errorf("%d packages: the plan says %q, want %q", packages, deletions, want)
 		}
 		if again, _ := s.release("2", Offer{Files: after}); again.Order != next.Order {

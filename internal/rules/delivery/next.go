@@ -194,7 +194,7 @@ const namedKept = 5
 // Lines describes the outcome for a plan. dir is the path on the user's machine.
 func (o Outcome) Lines(dir string) (deletions []string, kept string) {
 	if len(o.Deleted) > 0 {
-		deletions = append(deletions, "deletes from the volume: "+o.Deleted.list(dir))
+		deletions = append(deletions, "deletes from the volume: "+o.Deleted.list(dir)+" (except what a service has changed)")
 	}
 	if len(o.DeletedUnlessWritten) > 0 {
 		deletions = append(deletions,
