@@ -54,8 +54,11 @@ func TestIncompleteRestoreOfANamespaceFails(t *testing.T) {
 	cluster.MustKubectl(t, "", "create", "namespace", a.namespace)
 	cluster.MustKubectl(t, "", "create", "priorityclass", a.namespace, "--value=1")
 	a.create(configMap("config", "1"), `{apiVersion: v1, kind: ServiceAccount, metadata: {name: default}}`)
-	a.create(fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: urgent}, spec: {priorityClassName: %s, containers: [{name: c, image: i}]}}`,
-		a.namespace))
+	apitest.Eventually(t, func() error { // admission reads the classes from a cache
+		_, err := cluster.Kubectl("", "run", "urgent", "-n", a.namespace, "--image=i",
+			fmt.Sprintf(`--overrides={"spec":{"priorityClassName":%q}}`, a.namespace))
+		return err
+	})
 	a.deleteNamespace()
 	cluster.MustKubectl(t, "", "delete", "priorityclass", a.namespace)
 	// The second run has the refusal in its plan, and nothing else to do.
