@@ -135,6 +135,7 @@ const (
 func Convert(in Input) *Result {
 	c := convertServices(in, false)
 	c.introduceDefaults(in)
+	c.findUnclaimed()
 	c.hideSecrets()
 	c.addEnvironmentTargets(c.shape)
 	c.addWorkloads()

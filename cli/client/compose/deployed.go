@@ -43,6 +43,8 @@ type Workload struct {
 	Exited bool
 	// Nodes have the pods of the workload's service.
 	Nodes []string
+	// Replicas are the running pods of the service's ReplicaSets.
+	Replicas []*corev1.Pod
 	// DataNode is the node that an earlier conversion or the shard leader has recorded for the host paths.
 	DataNode string
 }

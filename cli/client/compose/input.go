@@ -267,6 +267,8 @@ type Result struct {
 	// Losses are the mount points that would no longer show their data. They need the user's consent.
 	Losses  []Finding
 	Uploads []Upload
+	// Unclaimed are the losses that occur only if the release replaces the pods of a Deployment, by its name.
+	Unclaimed map[string][]Finding
 	// Mirrored are the claims whose deliveries have delivery.Offer.Mirror.
 	Mirrored []string
 	// Copies are the services with a loss because each pod has a copy of a writable path, by the names of their objects.

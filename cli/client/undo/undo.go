@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"shoal/cli/client/compose/load"
 	"shoal/cli/client/connect"
@@ -24,6 +25,7 @@ type Command struct {
 	Preview    up.PreviewFlag `placeholder:"NAME" help:"A preview of this directory's Compose project."`
 	ToRevision int            `placeholder:"N" help:"Return a release to this good revision. Default: the last one with other manifests."`
 	Merge      bool           `help:"Restore a namespace although another one has its name now, and merge the two."`
+	DeletedAt  time.Time      `placeholder:"TIME" help:"Restore a namespace from its deletion at this time. Default: the last one."`
 	Allow      []string       `enum:"empty-volume,interrupt-job" placeholder:"RISK" help:"Accept a risk that --yes does not: ${enum}."`
 	stdio.Consent
 	connect.Flags
@@ -40,16 +42,20 @@ func (*Command) Help() string {
 func (c *Command) request() (request releaseapi.UndoRequest, namespace string, err error) {
 	kind, name, _ := strings.Cut(c.Target, "/")
 	named := name != "" && !strings.Contains(name, "/")
-	switch kind = strings.ToLower(kind); {
+	kind = strings.ToLower(kind)
+	isNamespace := named && (kind == "namespace" || kind == "namespaces" || kind == "ns")
+	switch {
 	case c.ToRevision < 0:
 		return request, "", fmt.Errorf("--to-revision %d: revisions begin at 1", c.ToRevision)
-	case c.Merge && (!named || kind != "namespace" && kind != "namespaces" && kind != "ns"):
+	case !c.DeletedAt.IsZero() && !isNamespace:
+		return request, "", errors.New("--deleted-at applies only to namespace/NAME")
+	case c.Merge && !isNamespace:
 		return request, "", errors.New("--merge applies only to namespace/NAME")
 	case c.Target == "":
 		return releaseapi.UndoRequest{ToRevision: c.ToRevision}, c.Namespace, nil
 	case named && (kind == "release" || kind == "releases"):
 		return releaseapi.UndoRequest{Release: name, ToRevision: c.ToRevision}, c.Namespace, nil
-	case !named || kind != "namespace" && kind != "namespaces" && kind != "ns":
+	case !isNamespace:
 		return request, "", fmt.Errorf("cannot undo %q: write release/NAME or namespace/NAME, or nothing for your last change", c.Target)
 	case c.Stage != "":
 		return request, "", fmt.Errorf("%s names the namespace: leave out --stage and --preview", c.Target)
@@ -58,7 +64,7 @@ func (c *Command) request() (request releaseapi.UndoRequest, namespace string, e
 	case c.Namespace != "" && c.Namespace != name:
 		return request, "", fmt.Errorf("%s and --namespace %s contradict each other", c.Target, c.Namespace)
 	}
-	return releaseapi.UndoRequest{Namespace: true, Merge: c.Merge}, name, nil
+	return releaseapi.UndoRequest{Namespace: true, Merge: c.Merge, DeletedAt: c.DeletedAt}, name, nil
 }
 
 // Run plans the undo, asks, commits, and waits for a release.
@@ -91,6 +97,9 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 	switch {
 	case plan.UpToDate && plan.Unrestored > 0 && !c.DryRun:
 		return unrestored(plan.Unrestored)
+	case plan.UpToDate && request.Namespace && len(plan.EmptyClaims) > 0 && !c.DryRun && !slices.Contains(c.Allow, "empty-volume"):
+		return fmt.Errorf("these claims exist again, without their former data: %s; replace them as the plan says, "+
+			"or accept that with --allow empty-volume; nothing was changed", stdio.Plain(strings.Join(plan.EmptyClaims, ", ")))
 	case plan.UpToDate:
 		fmt.Fprintln(std.Out, "There is nothing to undo.")
 		return nil

@@ -106,7 +106,7 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 
 // noteCluster gives the deployment what it needs from the first survey.
 func (c *Command) noteCluster(d *deployment, cluster *compose.Cluster) {
-	d.deployed, d.backedUp = len(cluster.Workloads) > 0, cluster.Storage.BackedUp
+	d.deployed, d.storage = len(cluster.Workloads) > 0, new(cluster.Storage)
 	for i, w := range cluster.Workloads { // a service that runs again anyway need not keep its pod
 		cluster.Workloads[i].Exited = w.Exited && !slices.Contains(c.Docker.Exited, w.Labels[compose.ServiceLabel])
 	}
@@ -190,6 +190,7 @@ func (d *deployment) adopt(result *compose.Result) error {
 	}
 	d.findings = d.redacted(result.Findings)
 	d.losses = result.Losses
+	d.unclaimed = result.Unclaimed
 	d.mirrored = result.Mirrored
 	d.unserved = result.Unserved
 	d.targets = result.Targets

@@ -155,8 +155,8 @@ func (t *target) printBackupsOfDeleted(ctx context.Context, out io.Writer, plan 
 	}
 }
 
-// consentToEmptyClaims asks before a plan creates a claim under a name that has data in the last backup. The backups of the empty claim would
-// displace those with the data.
+// consentToEmptyClaims asks before a plan creates a claim under a name that has data: in a volume that has outlasted its namespace, or in the
+// last backup. That volume would expire, and the backups of the empty claim would displace those with the data.
 func (c *Command) consentToEmptyClaims(ctx context.Context, std stdio.Streams, d *deployment, plan *releaseapi.Result) error {
 	claims := slices.DeleteFunc(d.claimsWith(plan, releaseapi.Create), func(claim string) bool {
 		return d.moveIn != nil && slices.ContainsFunc(d.moveIn.copied(), func(t transfer) bool { return d.namespace+"/"+t.Claim == claim })
@@ -164,22 +164,41 @@ func (c *Command) consentToEmptyClaims(ctx context.Context, std stdio.Streams, d
 	if len(claims) == 0 {
 		return nil
 	}
-	status := d.backups(ctx)
-	var reasons, commands []string
-	for _, claim := range claims {
-		taken, command := "", ""
-		if status != nil {
-			taken, command = lastBackup(status, claim)
-		} else if at, has := d.backedUp[path.Base(claim)]; has { // only an administrator knows the location
-			taken, command = backupplan.Stamp(at), "peer backup restore-volume "+claim+" LOCATION --key-file KEY"
+	if d.storage == nil { // only a Compose project has surveyed the cluster
+		storage, err := d.releases.Storage(ctx, d.release)
+		if err != nil && !apierrors.IsForbidden(err) {
+			return err
 		}
-		if command != "" {
+		d.storage = &storage
+	}
+	status := d.backups(ctx)
+	var reasons, undos, restores []string
+	for _, claim := range claims {
+		taken, restore := d.backupOf(status, claim)
+		if kept, is := d.storage.Kept[path.Base(claim)]; is { // it is newer than any backup
+			reasons = append(reasons, fmt.Sprintf("claim %s would be created empty, although its volume is kept since the deletion of the "+
+				"namespace at %s", claim, backupplan.Stamp(kept.Deleted)))
+			undos = append(undos, "`"+kept.Undo+"`")
+		} else if restore != "" {
 			reasons = append(reasons, fmt.Sprintf("claim %s would be created without the data of its backup from %s", claim, taken))
-			commands = append(commands, "`"+command+"`")
+			restores = append(restores, "`"+restore+"`")
 		}
 	}
 	if len(reasons) == 0 {
 		return nil
 	}
-	return c.consent(ctx, std, riskEmptyVolume, strings.Join(reasons, "; "), "have an administrator run "+strings.Join(commands, " and ")+" first")
+	slices.Sort(undos)
+	commands := strings.Join(slices.Concat(slices.Compact(undos), restores), " and ")
+	return c.consent(ctx, std, riskEmptyVolume, strings.Join(reasons, "; "), "have an administrator run "+commands+" first")
+}
+
+// backupOf is lastBackup for any role. status is nil unless the user is an administrator, who alone knows the location.
+func (d *deployment) backupOf(status *adminapi.BackupStatus, claim string) (taken, command string) {
+	if status != nil {
+		return lastBackup(status, claim)
+	}
+	if at, has := d.storage.BackedUp[path.Base(claim)]; has {
+		return backupplan.Stamp(at), "peer backup restore-volume " + claim + " LOCATION --key-file KEY"
+	}
+	return "", ""
 }

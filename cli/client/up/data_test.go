@@ -86,8 +86,9 @@ func TestPlansPointToBackups(t *testing.T) {
 		}
 		var out bytes.Buffer
 		cluster := responding(t, response)
+		d := &deployment{target: cluster, storage: &releaseapi.Storage{}}
 		cluster.printBackupsOfDeleted(t.Context(), &out, plan)
-		if err := new(Command).consentToEmptyClaims(t.Context(), stdio.Streams{Out: &out}, &deployment{target: cluster}, plan); err != nil {
+		if err := new(Command).consentToEmptyClaims(t.Context(), stdio.Streams{Out: &out}, d, plan); err != nil {
 			fmt.Fprintln(&out, "refused:", err)
 		}
 		return out.String()
@@ -119,7 +120,8 @@ func TestPlansPointToBackups(t *testing.T) {
 
 // The role edit may not read the state of the backups.
 func TestEmptyClaimWithABackupNeedsConsentOfAnyRole(t *testing.T) {
-	d := &deployment{target: responding(t, nil), backedUp: map[string]time.Time{"db": time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)}}
+	storage := &releaseapi.Storage{BackedUp: map[string]time.Time{"db": time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)}}
+	d := &deployment{target: responding(t, nil), storage: storage}
 	plan := &releaseapi.Result{Changes: []releaseapi.Change{{Ref: releaseapi.Ref{Kind: claimKind, Name: "db"}, Action: releaseapi.Create}}}
 	c, std := &Command{Project: Project{Consent: stdio.Consent{Yes: true}}}, stdio.Streams{Out: &bytes.Buffer{}}
 	if err := c.consentToEmptyClaims(t.Context(), std, d, plan); !strings.Contains(fmt.Sprint(err), "its backup from 2026-03-01T03:00:00Z") {

@@ -81,8 +81,10 @@ type deployment struct {
 	// missed are the claims that exist already, and so get no copy.
 	moves, missed []compose.Move
 	moveIn        *moveIn
-	// backedUp is releaseapi.Storage.BackedUp, for a Compose project.
-	backedUp map[string]time.Time
+	// storage is nil until it has been read.
+	storage *releaseapi.Storage
+	// unclaimed is compose.Result.Unclaimed.
+	unclaimed map[string][]compose.Finding
 	// unserved are the URLs, as HOSTNAME/PATH, that a warning concerns.
 	unserved []string
 	// deployed is set if the project has workloads in the cluster.
@@ -263,7 +265,7 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 	if err := d.checkClasses(ctx, std.Out, !c.Docker.NoWait); err != nil {
 		return err
 	}
-	if err := c.consentToLosses(ctx, std, d.losses); err != nil {
+	if err := c.consentToLosses(ctx, std, d.lossesOf(plan)); err != nil {
 		return err
 	}
 	if err := c.offerMoves(ctx, std, d); err != nil {
@@ -327,6 +329,17 @@ func (c *Command) await(ctx context.Context, std stdio.Streams, d *deployment, r
 		d.printURLs(std.Out)
 	}
 	return nil
+}
+
+// lossesOf adds the losses that depend on whether the plan replaces a service's pods.
+func (d *deployment) lossesOf(plan *releaseapi.Result) []compose.Finding {
+	losses := slices.Clone(d.losses)
+	for _, change := range plan.Changes {
+		if change.Kind == "Deployment" && change.Restarts {
+			losses = append(losses, d.unclaimed[change.Name]...)
+		}
+	}
+	return losses
 }
 
 func (c *Command) consentToLosses(ctx context.Context, std stdio.Streams, losses []compose.Finding) error {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -61,15 +62,21 @@ func (t *target) locateWorkloads(ctx context.Context, all []compose.Workload, ow
 		return err
 	}
 	nodes, exited := map[string][]string{}, map[string]bool{}
+	replicas := map[string][]*corev1.Pod{}
 	for _, pod := range pods.Items {
 		service := pod.Labels[compose.ServiceLabel]
 		exited[service] = exited[service] || annotations.HasExited(&pod)
+		if owner := metav1.GetControllerOf(&pod); owner != nil && owner.Kind == "ReplicaSet" && pod.DeletionTimestamp == nil &&
+			pod.Status.Phase == corev1.PodRunning {
+			replicas[service] = append(replicas[service], &pod)
+		}
 		if node := pod.Spec.NodeName; node != "" && !slices.Contains(nodes[service], node) {
 			nodes[service] = append(nodes[service], node)
 		}
 	}
 	for i := range all {
 		all[i].Nodes = nodes[all[i].Labels[compose.ServiceLabel]]
+		all[i].Replicas = replicas[all[i].Labels[compose.ServiceLabel]]
 		all[i].Exited = exited[all[i].Labels[compose.ServiceLabel]]
 	}
 	return nil

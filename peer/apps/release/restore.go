@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -26,29 +27,58 @@ import (
 	"shoal/peer/wire/releaseapi/record"
 )
 
-// deletion is the last deletion of a namespace.
+// deletion is a deletion of a namespace.
 type deletion struct {
 	// begun is when a user asked for it, and ended when the Namespace object was gone.
 	begun, ended store.Revision
-	namespace    store.KV
+	// succeeded is when the next namespace of that name was created, or 0.
+	succeeded store.Revision
+	namespace store.KV
 }
 
-// lastDeletion finds it among the changes of one Namespace object.
-func lastDeletion(changes []history.Change) (d deletion, found bool) {
+// stamp is the value of `peer undo --deleted-at`.
+func (d deletion) stamp() string { return d.begun.Time().UTC().Format(time.RFC3339) }
+
+// namespaceChanges returns the changes of the Namespace objects that had the session's name.
+func (s *session) namespaceChanges(ctx context.Context) []history.Change {
+	key := feed.Namespaces + s.namespace
+	changes, _ := s.History.Changes(ctx, history.Scope{Prefixes: []string{key}, Meta: true}, 0, s.latest(), false)
+	return slices.DeleteFunc(changes, func(c history.Change) bool { return c.Key != key })
+}
+
+// deletionsIn finds them among the result of namespaceChanges, oldest first.
+func deletionsIn(changes []history.Change) (all []deletion) {
 	var current deletion
 	for _, c := range changes {
 		switch {
 		case c.Deleted:
 			current.ended = c.Revision
 			if current.begun != 0 {
-				d, found = current, true
+				all = append(all, current)
 			}
 			current = deletion{}
+		case c.Created && len(all) > 0 && all[len(all)-1].succeeded == 0:
+			all[len(all)-1].succeeded = c.Revision
 		case current.begun == 0 && diagnose.Metadata(diagnose.Ref{}, store.KV{Key: c.Key, Value: c.Value}).GetDeletionTimestamp() != nil:
 			current = deletion{begun: c.Revision, namespace: store.KV{Key: c.Key, Value: c.Value}}
 		}
 	}
-	return d, found
+	return all
+}
+
+// chooseDeletion returns the deletion that began at a time, or the last one if that is zero.
+func (s *session) chooseDeletion(all []deletion, at time.Time) (deletion, error) {
+	if len(all) == 0 {
+		return deletion{}, refuse("the history has no deletion of namespace %s: see the setting history-retention, or restore a backup", s.namespace)
+	}
+	var stamps []string
+	for _, d := range slices.Backward(all) {
+		if at.IsZero() || d.begun.Time().Unix() == at.Unix() {
+			return d, nil
+		}
+		stamps = append(stamps, d.stamp())
+	}
+	return deletion{}, refuse("the history has no deletion of namespace %s at that time, only at %s", s.namespace, strings.Join(stamps, ", "))
 }
 
 // restoration is what a restore creates.
@@ -65,25 +95,26 @@ func (s *session) restoreNamespace(ctx context.Context, request releaseapi.UndoR
 		return nil, refusal(http.StatusForbidden, metav1.StatusReasonForbidden,
 			"restoring a namespace requires the permission to get Secrets in all namespaces, and to create them")
 	}
-	key := feed.Namespaces + s.namespace
-	changes, _ := s.History.Changes(ctx, history.Scope{Prefixes: []string{key}, Meta: true}, 0, s.latest(), false)
-	changes = slices.DeleteFunc(changes, func(c history.Change) bool { return c.Key != key })
-	d, found := lastDeletion(changes)
+	changes := s.namespaceChanges(ctx)
+	deletions := deletionsIn(changes)
+	d, err := s.chooseDeletion(deletions, request.DeletedAt)
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
-	case !found:
-		return nil, refuse("the history has no deletion of namespace %s: see the setting history-retention, or restore a backup", s.namespace)
+	case err != nil:
+		return nil, err
 	case diagnose.Metadata(diagnose.Ref{}, d.namespace).GetLabels()[preview.ParentLabel] != "":
 		return nil, refuse("namespace %s was a preview, and would return without its expiry and isolation: run `peer up --preview NAME`", s.namespace)
 	case !dryRun && request.Base != d.ended.String():
 		return nil, fmt.Errorf("namespace %s was deleted again since the plan; %w", s.namespace, errOutdated)
 	}
-	if exists && !recreatedByUndo(changes, d) {
+	// An undo of another deletion may have restored another tenant's namespace.
+	if exists && (d.ended != deletions[len(deletions)-1].ended || !recreatedByUndo(changes, d)) {
 		if !request.Merge {
 			return nil, refuse("namespace %s was created again after its deletion, perhaps for another tenant: "+
 				"its users could read the old Secrets, "+
-				"and the old RoleBindings would apply to it. Delete it first, or restore into it with --merge", s.namespace)
+				"and the old RoleBindings would apply to it. Restore into it with --merge, or delete it and then add --deleted-at %s",
+				s.namespace, d.stamp())
 		}
 		s.warn(warning.Accepted, "namespace %s was created again: its users get access to the restored objects, the restored RoleBindings apply to "+
 			"its objects, and it keeps its present labels", s.namespace)
@@ -95,8 +126,11 @@ func (s *session) restoreNamespace(ctx context.Context, request releaseapi.UndoR
 	if err := s.warnOfTakenHostnames(ctx, wanted.objects); err != nil {
 		return nil, err
 	}
+	if err := s.warnOfOtherDeletions(ctx, d, deletions); err != nil {
+		return nil, err
+	}
 	result := &releaseapi.Result{Base: d.ended.String(), Summary: fmt.Sprintf("Restore namespace %s as it was before its deletion at %s.",
-		s.namespace, d.begun.Time().UTC().Format(time.RFC3339))}
+		s.namespace, d.stamp())}
 	if !exists {
 		change, err := s.recreateNamespace(ctx, d, dryRun)
 		if err != nil {
@@ -283,8 +317,8 @@ func (s *session) restoreExisting(ctx context.Context, v version, live *unstruct
 	}
 	name, _, _ := unstructured.NestedString(live.Object, "spec", "volumeName")
 	if v.Kind() == manifest.Claim && name != v.Text("spec", "volumeName") {
-		err := s.acceptEmpty(v.Ref(), "exists again without its old volume; if that volume is kept, save the new claim's files with "+
-			"`peer volume export`, then delete the claim and restore again")
+		err := s.acceptEmpty(v.Ref(), "exists again without its old volume; if that volume is kept, "+s.howToReplace(v.GetName())+
+			", repeat this undo, and run `peer up`")
 		if err != nil {
 			return nil, err
 		}

@@ -22,8 +22,8 @@ import (
 func (s *session) storage(ctx context.Context, name string, volumes []string) (*releaseapi.Storage, error) {
 	classes, noClasses := s.own.StorageV1().StorageClasses().List(ctx, metav1.ListOptions{})
 	nodes, noNodes := s.own.CoreV1().Nodes().List(ctx, metav1.ListOptions{LabelSelector: "!" + guest.Label, Limit: 2})
-	targets, noTargets := s.own.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{LabelSelector: localvolume.MigrationLabel})
-	if err := errors.Join(noClasses, noNodes, noTargets); err != nil {
+	all, noVolumes := s.own.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+	if err := errors.Join(noClasses, noNodes, noVolumes); err != nil {
 		return nil, err
 	}
 	storage := &releaseapi.Storage{SeveralHosts: len(nodes.Items) > 1}
@@ -38,17 +38,19 @@ func (s *session) storage(ctx context.Context, name string, volumes []string) (*
 			storage.Default = class.Name
 		}
 	}
-	for _, pv := range targets.Items {
-		if ref := pv.Spec.ClaimRef; ref != nil && ref.Namespace == s.namespace {
-			storage.Migrating = append(storage.Migrating, ref.Name)
+	own := s.ownVolumes(all.Items)
+	for _, pv := range own {
+		if metav1.HasLabel(pv.ObjectMeta, localvolume.MigrationLabel) {
+			storage.Migrating = append(storage.Migrating, pv.Spec.ClaimRef.Name)
 		}
 	}
 	if len(volumes) > 0 && s.may(ctx, "create", releases, s.namespace, name) {
 		storage.Elsewhere = s.volumesElsewhere(ctx, name, volumes)
 	}
-	var err error
-	storage.BackedUp, err = s.backedUp(ctx)
-	return storage, err
+	var noBackups, noKept error
+	storage.BackedUp, noBackups = s.backedUp(ctx)
+	storage.Kept, noKept = s.keptVolumes(ctx, own)
+	return storage, errors.Join(noBackups, noKept)
 }
 
 // backedUp returns releaseapi.Storage.BackedUp.

@@ -22,8 +22,9 @@ import (
 // undo plans or commits the reverse of a release, of a change, or of the deletion of the namespace.
 func (s *session) undo(ctx context.Context, request releaseapi.UndoRequest, dryRun bool) (*releaseapi.Result, error) {
 	ofRelease := request.Release != "" || request.ToRevision != 0
-	if request.Namespace && ofRelease || request.Change != "" && (request.Namespace || ofRelease) || request.Merge && !request.Namespace {
-		return nil, apierrors.NewBadRequest("a request names either the namespace, a release or a change, and merge needs the namespace")
+	if request.Namespace && ofRelease || request.Change != "" && (request.Namespace || ofRelease) ||
+		(request.Merge || !request.DeletedAt.IsZero()) && !request.Namespace {
+		return nil, apierrors.NewBadRequest("a request names either the namespace, a release or a change; merge and deletedAt need the namespace")
 	}
 	if !dryRun && request.Base == "" {
 		return nil, apierrors.NewBadRequest("a commit needs the base that a dry run returns")

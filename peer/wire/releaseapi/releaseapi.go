@@ -194,6 +194,8 @@ type UndoRequest struct {
 	Change string `json:"change,omitempty"`
 	// Merge lets Namespace restore into a namespace that was created again by something other than an undo.
 	Merge bool `json:"merge,omitempty"`
+	// DeletedAt makes Namespace undo the deletion that began in this second, instead of the last one.
+	DeletedAt time.Time `json:"deletedAt,omitzero"`
 
 	// Base and ID are as in Request.
 	Base string `json:"base,omitempty"`

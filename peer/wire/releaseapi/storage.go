@@ -24,6 +24,15 @@ type Storage struct {
 	Migrating []string `json:"migratingClaims,omitempty"`
 	// BackedUp has the time of the data that the last backup has under the name of a claim of the namespace. The claim need not exist.
 	BackedUp map[string]time.Time `json:"backedUp,omitempty"`
+	// Kept has the claims that were deleted with an earlier namespace of this name, and whose volumes still exist.
+	Kept map[string]KeptVolume `json:"keptVolumes,omitempty"`
 	// Elsewhere lists the wanted volumes that a project in another namespace has.
 	Elsewhere []string `json:"volumesElsewhere,omitempty"`
+}
+
+// KeptVolume is the volume of a claim that was deleted with its namespace.
+type KeptVolume struct {
+	Deleted time.Time `json:"deleted"`
+	// Undo is the command that brings it back.
+	Undo string `json:"undo"`
 }
