@@ -127,7 +127,8 @@ services:
 		for _, ref := range compose.HoldBack(partsOf(t, test.file), partsOf(t, file), test.repeated, test.stopped) {
 			held = append(held, ref.Name)
 		}
-		if slices.Sort(held); !slices.Equal(held, test.want) {
+		slices.Sort(held)
+		if !slices.Equal(held, test.want) {
 			t.Errorf("%s: %v are held back, want %v", name, held, test.want)
 		}
 	}
