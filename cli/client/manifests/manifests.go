@@ -31,7 +31,7 @@ type Set struct {
 	Namespace string
 }
 
-var topLevelKind = regexp.MustCompile(`(?m)^(apiVersion|kind):|"apiVersion"\s*:`)
+var topLevelKind = regexp.MustCompile(`(?m)^(\{\s*)?(apiVersion|kind):|"apiVersion"\s*:`)
 
 // IsManifest reports whether a file has Kubernetes objects, as opposed to a Compose project.
 func IsManifest(file string) bool {

@@ -82,6 +82,10 @@ func TestIsManifest(t *testing.T) {
 	if !IsManifest("a") || !IsManifest("b") || IsManifest("c") || IsManifest("d") {
 		t.Error("only a and b are manifests")
 	}
+	write(t, map[string]string{"flow": "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}\n"})
+	if !IsManifest("flow") {
+		t.Error("a manifest in YAML's flow style is taken for a Compose file")
+	}
 }
 
 func FuzzAddFile(f *testing.F) {
