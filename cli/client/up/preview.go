@@ -227,7 +227,7 @@ func (c *Command) convertNewPreview(ctx context.Context, options load.Options, p
 	if err != nil {
 		return nil, err
 	}
-	in := compose.Input{Project: project}
+	in := compose.Input{Project: project, Allowed: c.Allow}
 	// The deployment repeats the warnings.
 	if in.Parent, err = c.readParent(ctx, io.Discard, &target{api: api, id: p.id, missing: true}, options, project); err != nil {
 		return nil, err
