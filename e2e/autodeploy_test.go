@@ -95,7 +95,7 @@ spec: {template: {spec: {restartPolicy: Never, containers: [{name: main, image: 
 	if err := os.RemoveAll(filepath.Join(peer.Dir, "manifests", "demo")); err != nil {
 		t.Fatal(err)
 	}
-	is("the pod is gone with its file", "", "get", "pods", "-n", "from-folder", "--ignore-not-found")
+	is("the pod is gone with its file", "", "get", "pod", "demo", "-n", "from-folder", "--ignore-not-found")
 	is("the namespace is kept", "from-folder", "get", "events", "--field-selector", "reason=NotPruned,involvedObject.name=from-folder", "-o",
 		"jsonpath={.items[0].involvedObject.name}")
 	is("and stays active", "Active", "get", "namespace", "from-folder", "-o", "jsonpath={.status.phase}")

@@ -32,6 +32,7 @@ var untyped = []struct{ pattern, why string }{
 	{`^peer logs --preview`, "there is no such preview; TestTeam types it"},
 	{`^peer access `, "there is no such project; TestTeam types them"},
 	{`^peer undo( namespace/shop)?$`, "there is no such project; TestFromLaptopToApp types them"},
+	{`^peer (delete pvc -n shop data|undo namespace/shop --merge)$`, "no namespace was deleted; the tests of e2e/releases type them"},
 	{`^peer upgrade`, "the program is the one that runs"},
 	{`^peer migrate check`, "there is no other cluster; TestK3sNames runs it"},
 	{`^peer .*mover`, "there is no such claim; TestK3sNames moves data that way"},

@@ -107,17 +107,23 @@ services:
 	since := metav1.ListOptions{ResourceVersion: before.ResourceVersion, TimeoutSeconds: new(int64(soon.Seconds()))}
 	changes := must1(c.client.CoreV1().Pods(ns).Watch(t.Context(), since))(t)
 	defer changes.Stop()
-	history := map[string][]watch.EventType{}
+	history := map[string][]string{}
 	for change := range changes.ResultChan() {
-		if pod, isPod := change.Object.(*corev1.Pod); isPod && change.Type != watch.Modified {
-			service := pod.Labels[composepod.ServiceLabel]
-			history[service] = append(history[service], change.Type)
+		pod, isPod := change.Object.(*corev1.Pod)
+		if !isPod {
+			continue
+		}
+		switch service := pod.Labels[composepod.ServiceLabel]; {
+		case change.Type == watch.Added:
+			history[service] = append(history[service], "created")
+		case change.Type == watch.Deleted || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed:
+			history[service] = slices.Compact(append(history[service], "ended"))
 		}
 		if len(history["server"]) >= 2 && len(history["worker"]) >= 2 {
 			break
 		}
 	}
-	if got := fmt.Sprint(history); got != "map[server:[ADDED DELETED] worker:[DELETED ADDED]]" {
+	if got := fmt.Sprint(history); got != "map[server:[created ended] worker:[ended created]]" {
 		t.Errorf("the pods came and went in this order: %s", got)
 	}
 }

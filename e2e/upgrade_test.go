@@ -258,7 +258,10 @@ func (u *upgrade) end(t *testing.T) {
 	}
 	u.endResolving(t)
 	u.awaitLogs(t, "logs --grep serving -n "+upgraded, "| serving") // of pods that the release started
-	for name, value := range settingValues(u.settings) {
+	settings := settingValues(u.settings)
+	// For 0.7: these two were never set, and it has other defaults.
+	settings["keep-deleted"], settings["backup-retention"] = "24h", "within=48h,last=3,daily=7,weekly=4"
+	for name, value := range settings {
 		out, err := u.Peers[2].Command(t.Context(), "set", name)
 		if got := settingValues(out)[name]; err != nil || got != value {
 			t.Errorf("the setting %s was %q and is %q: %v", name, value, got, err)
