@@ -123,7 +123,8 @@ func WritePostgresImage(ctx context.Context, path string) error {
 	if err := errors.Join(err, archive.Close()); err != nil {
 		return err
 	}
-	how := v1.Config{Entrypoint: []string{"/bin/sh", "-c", postgresEntry}, User: "70", Env: []string{"PATH=" + bin + ":/bin"}, StopSignal: "SIGINT"}
+	env := []string{"PATH=" + bin + ":/bin", "PSQL_PAGER="} // the image has no pager
+	how := v1.Config{Entrypoint: []string{"/bin/sh", "-c", postgresEntry}, User: "70", Env: env, StopSignal: "SIGINT"}
 	image, err := ImageWith(how, static.NewLayer(layer.Bytes(), types.DockerUncompressedLayer))
 	if err != nil {
 		return err
