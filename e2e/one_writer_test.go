@@ -107,17 +107,18 @@ services:
 	since := metav1.ListOptions{ResourceVersion: before.ResourceVersion, TimeoutSeconds: new(int64(soon.Seconds()))}
 	changes := must1(c.client.CoreV1().Pods(ns).Watch(t.Context(), since))(t)
 	defer changes.Stop()
-	history := map[string][]string{}
+	history, ended := map[string][]string{}, map[string]bool{}
 	for change := range changes.ResultChan() {
 		pod, isPod := change.Object.(*corev1.Pod)
 		if !isPod {
 			continue
 		}
+		hasEnded := change.Type == watch.Deleted || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 		switch service := pod.Labels[composepod.ServiceLabel]; {
 		case change.Type == watch.Added:
 			history[service] = append(history[service], "created")
-		case change.Type == watch.Deleted || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed:
-			history[service] = slices.Compact(append(history[service], "ended"))
+		case hasEnded && !ended[pod.Name]:
+			history[service], ended[pod.Name] = append(history[service], "ended"), true
 		}
 		if len(history["server"]) >= 2 && len(history["worker"]) >= 2 {
 			break
