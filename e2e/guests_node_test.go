@@ -247,8 +247,10 @@ func (b *branchLab) upgrade(t *testing.T) {
 
 // leave also joins again, as a host does that is sent to another site.
 func (b *branchLab) leave(t *testing.T) {
-	b.says(t, "set", "keep-deleted", "off")
+	volume := "pv/" + b.kubectl(t, "-n", invited, "get", "pvc", "shop", "-o", "jsonpath={.spec.volumeName}")
 	b.kubectl(t, "-n", invited, "delete", "pod/shop", "pvc/shop")
+	b.kubectl(t, "wait", volume, "--for=jsonpath={.status.phase}=Released", "--timeout=60s")
+	b.kubectl(t, "delete", volume, "--timeout=60s")
 	polling.Until(t, often, soon, "the guest deletes its released volume", func(context.Context) error {
 		if left, _ := filepath.Glob(filepath.Join(b.guest.Dir, "volumes", "pvc-*")); len(left) > 0 {
 			return fmt.Errorf("it has %v", left)
