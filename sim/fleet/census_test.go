@@ -20,6 +20,7 @@ import (
 var censusBounds = []census.Bound{
 	{Names: `consensus/logstore\.group\.runs$`, Limit: "a snapshot truncates the raft log at 16 MiB"},
 	{Names: `consensus/store\.(fifo|requestIndex|tree)\.`, Limit: "10 minutes of history and 32,768 requests; keys are counted apart"},
+	{Names: `consensus/store\.(Usage\.Largest|state\.namespaces)$`, Limit: "a deleted namespace's kept Secrets expire; keys are counted apart"},
 	{Names: `api/storage\.journal\.events$`, Limit: "256 events for each reader"},
 	{Names: `keys /shoal/served/`, Limit: "1,000 deleted Secrets for each guest; 90 days after the guest's removal"},
 	{Names: `records\.Revoked\.peers$|membership\.Membership\.removed$`, Limit: "a guest's removal expires after 400 days"},
