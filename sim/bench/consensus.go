@@ -198,7 +198,7 @@ func describe(c load.Case) string {
 func aimOf(c load.Case) Aim {
 	switch {
 	case c.Op == "get":
-		return Aim{LeastRatio: 1}
+		return Aim{LeastRatio: 3}
 	case c.InFlight >= 256:
 		return Aim{LeastRatio: 4}
 	case c.InFlight >= 32:
