@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"shoal/internal/warning"
 )
 
 // The variables, labels and files of https://github.com/nginx-proxy/nginx-proxy are those that its template nginx.tmpl reads.
@@ -179,6 +181,9 @@ func (c *converter) certificateFiles(p proxy, hasCompanion bool) (files, opaque 
 			files = append(files, listed...)
 		case !hasCompanion || v.Type != types.VolumeTypeVolume:
 			opaque = append(opaque, CertificateDir+" (its files are not on this machine)")
+		default:
+			c.warn(warning.Incomplete, IngressKey, "the files in %s of %s cannot be checked: if one is named ca.crt or HOST.ca.crt, the proxy "+
+				"demands client certificates, and the Ingresses do not", CertificateDir, p.Name)
 		}
 	}
 	return files, opaque

@@ -263,7 +263,7 @@ services:
 		},
 		{
 			name: "a companion's volume", compose: variable(mount("named:/etc/nginx/certs"), "ACME_HOST=www.a.example") + companion,
-			want: forced,
+			remarks: []string{"the proxy demands client certificates, and the Ingresses do not"}, want: forced,
 		},
 		{
 			name: "a companion's directory", compose: variable(mount("/srv/certs:/etc/nginx/certs"), "ACME_HOST=www.a.example") + companion,

@@ -14,7 +14,7 @@ import (
 	"shoal/internal/rules/delivery"
 )
 
-// checkWithheldFiles refuses a build that can copy a file which a stage must not get. Its image would serve the file to whoever reaches the stage.
+// checkWithheldFiles refuses a build that can copy a file which a stage must not get. Its image would serve the file to all its visitors.
 func (s *imageSet) checkWithheldFiles(ctx context.Context, service types.ServiceConfig) error {
 	var names, remedies []string
 	for _, local := range s.builder.Contexts(service.Build) {
