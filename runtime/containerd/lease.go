@@ -63,7 +63,7 @@ func (e *Engine) Exempt(podUID string, exempt bool) error {
 	err := e.fence.SetExempt(podUID, exempt)
 	// For 0.7: its sandbox of a pod with only an NFS share has no identity, so the watchdog does not know it yet.
 	if s := e.sandbox(podUID); err == nil && s != nil && !s.Identity && !exempt {
-		err = e.fence.Add(e.lease.fenced(s))
+		err = e.fence.Add(e.fenced(s))
 	}
 	if err != nil {
 		return fmt.Errorf("fencing exemption: %w", failure.Disk(err))

@@ -85,7 +85,12 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 	if err := cmp.Or(d.addRoutes(ctx, &in.Cluster, result), d.addForeignVolumes(ctx, &in.Cluster, project)); err != nil {
 		return err
 	}
-	result = d.scope.convert(in)
+	return c.finishCompose(ctx, std, d, in, findings)
+}
+
+// finishCompose makes the last conversion, and fills d with its result and the findings of the earlier checks.
+func (c *Command) finishCompose(ctx context.Context, std stdio.Streams, d *deployment, in compose.Input, findings []compose.Finding) error {
+	result := d.scope.convert(in)
 	d.images.noteSecrets(result)
 	secrets, err := d.images.next.secrets(d.release)
 	if err != nil {
