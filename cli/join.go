@@ -57,7 +57,7 @@ type Join struct {
 	CgroupParent   string            `help:"Parent cgroup of the pods' cgroups. Default: shoal." placeholder:"CGROUP"`
 	HistoryBytes   byteSize          `name:"watch-history-bytes" help:"Size of the old object versions that each shard keeps for watches and paginated lists." default:"32MiB" placeholder:"SIZE"`
 	HistoryAge     time.Duration     `name:"watch-history-age" help:"Maximum age of the old object versions that each shard keeps." default:"10m" placeholder:"DURATION"`
-	ReadLeases     bool              `help:"Serve linearizable reads from the leader's lease, without a quorum round trip. Only for hosts that no hypervisor can pause: after a pause, a read may be stale." negatable:""`
+	ReadLeases     bool              `help:"Read at a leader without a quorum round trip. Reads can be stale after a VM was paused." negatable:""`
 	Profiling      bool              `help:"Serve pprof profiles at /debug/pprof of the API, subject to RBAC."`
 	ImageGCHigh    *int              `name:"image-gc-high-threshold" help:"${image_gc_high_help}" placeholder:"PERCENT"`
 	ImageGCLow     *int              `name:"image-gc-low-threshold" help:"${image_gc_low_help}" placeholder:"PERCENT"`

@@ -80,7 +80,8 @@ func (b localBackups) accounting(t *testing.T) {
 	}
 	b.kubectl(t, "-n", filesNamespace, "wait", "pvc/host", "--for=jsonpath={.status.phase}=Bound")
 	wants(t, b.says(t, "status"), "No backup has the data of kept/cache, kept/files, kept/host, kept/till: not in the last backup")
-	b.apply(t, filesNamespace, strings.Replace(onlyReplica("stopped", "hostPath: {path: /srv/db}", "peer-1", 1), "spec: {", "spec: {replicas: 0, ", 1))
+	stopped := onlyReplica("stopped", "hostPath: {path: /srv/db}", "peer-1", 1)
+	b.apply(t, filesNamespace, strings.Replace(stopped, "spec: {", "spec: {replicas: 0, ", 1))
 	leftOut := []string{
 		`left out: it has the annotation shoal.io/backup: "false"`, "left out: it is a hostPath volume",
 		"/srv/db of kept other - - left out: it is a host path",

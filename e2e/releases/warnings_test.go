@@ -103,7 +103,8 @@ func TestPromotionOfAnotherBuildNeedsConsent(t *testing.T) {
 	a := newApp(t)
 	staging := (&app{T: t, namespace: a.namespace + "-staging"}).as("admin", "system:masters")
 	a.enter(map[string]string{
-		"compose.yaml": "services: {web: {image: good, pull_policy: never}}", "compose.staging.yaml": "services: {web: {}}", "Dockerfile": "FROM scratch",
+		"compose.yaml": "services: {web: {image: good, pull_policy: never}}", "compose.staging.yaml": "services: {web: {}}",
+		"Dockerfile": "FROM scratch",
 	})
 	staging.run(commandLine{line: "up --yes --stage staging"}, true)
 	a.write("compose.yaml", "services: {web: {build: {context: ., args: {API: production}}}}")

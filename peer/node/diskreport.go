@@ -170,7 +170,8 @@ func (n *Node) countDirs(ctx context.Context, tally *diskspace.Tally) error {
 		{dir.Registry(), diskspace.Registry, nil}, {n.disks.logDir, diskspace.LogArchive, nil},
 	}
 	// Each directory counts once, so the last two get what no PersistentVolume names.
-	all = append(append(all, volumes...), volumeDir{dir.Copies(), diskspace.Replicas, nil}, volumeDir{dir.LocalVolumes(), diskspace.LocalVolumes, nil})
+	all = append(all, volumes...)
+	all = append(all, volumeDir{dir.Copies(), diskspace.Replicas, nil}, volumeDir{dir.LocalVolumes(), diskspace.LocalVolumes, nil})
 	for _, d := range all {
 		if d.path != "" {
 			tally.Walk(ctx, d.path, d.kind)

@@ -316,7 +316,8 @@ func (c *converter) mountNestedRoots(s *service) {
 			case s.covers(v.Target, inner.Target):
 			case outer == nil && (!isLocal || s.global || !c.isEmpty(v) && s.mustStayCopy(v)):
 				remedy := fmt.Sprintf("to see them, mount %s at %s; to do without them, add `tmpfs: [%[2]s]`", root.name, inner.Target)
-				c.refuse(s.key("volumes"), remedy, "%s would not show the files of %s, which are in the claim %s", inner.Target, root.name, root.claim())
+				c.refuse(s.key("volumes"), remedy, "%s would not show the files of %s, which are in the claim %s",
+					inner.Target, root.name, root.claim())
 			default:
 				c.note(s.key("volumes"), "%s shows %s from the claim %s", inner.Target, root.name, root.claim())
 				s.addMountPoint(inner.Target, c.Project.Paths[inner.Source].Kind == File)

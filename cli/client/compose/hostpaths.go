@@ -112,7 +112,8 @@ func (c *converter) readersNode(group []*service, isUnpinned bool) (home string)
 			case len(nodes) == 1 && !isUnpinned:
 				c.note(key, "%s is on the node %s, not on this machine", path, nodes[0].Name)
 				home = nodes[0].Name
-			case pin != "" && !isConstrained && len(nodes) != 1 && (nodes == nil || slices.Contains(c.nodeNames(), pin)) && (home == "" || home == pin):
+			case pin != "" && !isConstrained && len(nodes) != 1 && (nodes == nil || slices.Contains(c.nodeNames(), pin)) &&
+				(home == "" || home == pin):
 				c.note(key, "the service stays on the node %s, which has its %s", pin, path)
 				home = pin
 			case old != nil && pin == "", len(nodes) <= 1, isConstrained:

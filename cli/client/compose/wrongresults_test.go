@@ -115,7 +115,10 @@ func TestHolderOfAWebPortKeepsIt(t *testing.T) {
 		return cluster
 	}
 	run(t, []example{
-		{name: "it came first", compose: file, cluster: cluster(corev1.LoadBalancerIngress{IP: "192.0.2.1"}), remarks: []string{"no Ingress is served"}},
+		{
+			name: "it came first", compose: file, cluster: cluster(corev1.LoadBalancerIngress{IP: "192.0.2.1"}),
+			remarks: []string{"no Ingress is served"},
+		},
 		{name: "it has no address", compose: file, cluster: cluster(), refusals: []string{"the built-in ingress controller serves 80/TCP"}},
 	})
 }

@@ -39,7 +39,8 @@ func TestTombstoneKeepsTheResult(t *testing.T) {
 		Entomb(pod, final, now)
 		status, lacks := PendingStatus(pod)
 		pod.Status = status
-		if _, again := PendingStatus(pod); !lacks || again || !IsTombstone(pod) || len(pod.Spec.Volumes)+len(pod.Spec.Containers[0].VolumeMounts) > 0 {
+		if _, again := PendingStatus(pod); !lacks || again || !IsTombstone(pod) ||
+			len(pod.Spec.Volumes)+len(pod.Spec.Containers[0].VolumeMounts) > 0 {
 			t.Fatalf("%s: the tombstone is %+v", name, pod)
 		}
 		ready := status.Conditions[0]

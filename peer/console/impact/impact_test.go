@@ -168,7 +168,8 @@ func TestDeletedClaimGoesWithItsPod(t *testing.T) {
 func TestOnlyWhatAnUndoRestoresIsKept(t *testing.T) {
 	objects, manifests := parse(t, blog)
 	got := Of(objects, manifests["blog"], nil, time.Hour)
-	if len(got.Items) != 1 || !strings.Contains(got.Items[0], "blog/wal") || len(got.Kept) != 2 || got.Kept[0] != "Secret blog/password: its content" {
+	if len(got.Items) != 1 || !strings.Contains(got.Items[0], "blog/wal") ||
+		len(got.Kept) != 2 || got.Kept[0] != "Secret blog/password: its content" {
 		t.Errorf("the namespace: %+v", got)
 	}
 	if got := Of(objects, manifests["blog/wal"], nil, time.Hour); len(got.Items) != 1 || !strings.Contains(got.Items[0], "pod db-a, which uses it") {

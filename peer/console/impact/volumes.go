@@ -33,7 +33,8 @@ func (c *cluster) loseClaim(claim *corev1.PersistentVolumeClaim, users []*corev1
 	what, provisioner := "its volume and all its files", ""
 	switch i := slices.IndexFunc(volumes, func(v *corev1.PersistentVolume) bool { return v.Name == claim.Spec.VolumeName }); {
 	case i < 0:
-		what, provisioner = "all its files, unless the reclaim policy of its volume is Retain", claim.Annotations[storagehelpers.AnnStorageProvisioner]
+		what = "all its files, unless the reclaim policy of its volume is Retain"
+		provisioner = claim.Annotations[storagehelpers.AnnStorageProvisioner]
 	case volumes[i].Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain:
 		return
 	case volumes[i].DeletionTimestamp == nil:

@@ -254,7 +254,9 @@ func Loss(pod *corev1.Pod) string {
 
 // Replaced returns those of the pods that get a successor when they stop.
 func Replaced(pods []*corev1.Pod) []*corev1.Pod {
-	return slices.DeleteFunc(slices.Clone(pods), func(pod *corev1.Pod) bool { return !isReplaced(pod) || !placement.Active(pod) || exits.IsFinal(pod) })
+	return slices.DeleteFunc(slices.Clone(pods), func(pod *corev1.Pod) bool {
+		return !isReplaced(pod) || !placement.Active(pod) || exits.IsFinal(pod)
+	})
 }
 
 // chooseTarget gives a step's claims to the best node on which all of its pods would run.
