@@ -104,6 +104,13 @@ func TestComposeNames(t *testing.T) {
 		})
 		wants(t, p.peer(t, 1, "up --yes"), "ingress controller serves 80/TCP", "--allow taken-port")
 		p.peer(t, 0, "up --yes --allow taken-port")
+		polling.Until(t, often, soon, "no Ingress has an address", func(ctx context.Context) error {
+			out, err := c.try(ctx, "", tools.kubectl, "get", "ingresses", "-A", "-o", "jsonpath={..status.loadBalancer.ingress[*].ip}")
+			if err == nil && strings.TrimSpace(out) != "" {
+				return fmt.Errorf("the addresses are: %s", out)
+			}
+			return err
+		})
 		wants(t, p.peer(t, 1, "up --yes"), "--allow taken-port")
 		polling.Until(t, often, soon, "the alerts name the pod", func(ctx context.Context) error {
 			out, _ := c.Peers[0].Command(ctx, "alerts", "list") // the output tells

@@ -171,7 +171,9 @@ type Cluster struct {
 	NoGuests string
 	// Ports maps ports on the nodes' addresses, such as "80/TCP", to the Service of another project that has them.
 	Ports map[string]string
-	// Gateway is set if Ingresses use ports 80 and 443 of the nodes.
+	// AwaitedPorts is like Ports, for Services without an address. A host port on every node takes a Service's addresses away.
+	AwaitedPorts map[string]string
+	// Gateway is set if Ingresses use ports 80 and 443 of the nodes, or wait for them.
 	Gateway bool
 	// Ingresses are those of all namespaces, also the project's own.
 	Ingresses []networkingv1.Ingress

@@ -26,7 +26,7 @@ func (c *converter) conflictOn(port int32, id string) portConflict {
 	gateway := c.Cluster.Gateway || c.needsGateway()
 	switch holder := c.Cluster.Ports[id]; {
 	case holder != "":
-		return portConflict{id + " is taken by Service " + holder, "publish another port, or serve HTTP by hostname with x-shoal.url", true}
+		return conflictWithService(id, holder)
 	case port == c.Cluster.PeerPort || id == "10250/TCP" || id == "10256/TCP":
 		return portConflict{"the peers listen on " + id, usePool, false}
 	case port == sshPort || port >= firstNodePort && port <= lastNodePort:
@@ -35,6 +35,18 @@ func (c *converter) conflictOn(port int32, id string) portConflict {
 		return portConflict{"the built-in ingress controller serves " + id, "remove the port and set x-shoal.url, or publish another port", true}
 	}
 	return portConflict{}
+}
+
+// conflictOnHost is conflictOn for a port of one node. It also counts a Service that has lost the port, as to this host port.
+func (c *converter) conflictOnHost(port int32, id string) portConflict {
+	if holder := c.Cluster.AwaitedPorts[id]; holder != "" && c.Cluster.Ports[id] == "" {
+		return conflictWithService(id, holder)
+	}
+	return c.conflictOn(port, id)
+}
+
+func conflictWithService(id, holder string) portConflict {
+	return portConflict{id + " is taken by Service " + holder, "publish another port, or serve HTTP by hostname with x-shoal.url", true}
 }
 
 // needsGateway reports whether the project itself asks for routes.
@@ -49,14 +61,6 @@ func portID(port int32, protocol corev1.Protocol) string { return fmt.Sprintf("%
 // checkPorts checks every form of a published port. It follows convertPlacement, because a guest has neither the gateway nor LoadBalancer ports.
 func (c *converter) checkPorts(s *service) {
 	key := s.key("ports")
-	check := func(port int32, protocol corev1.Protocol, report func(portConflict)) {
-		id := portID(port, protocol)
-		if conflict := c.conflictOn(port, id); conflict.message != "" {
-			report(conflict)
-		} else if isWebPort(id) {
-			c.warnOfWebPort(s, id)
-		}
-	}
 	for _, port := range s.public {
 		if c.Cluster.AddressPool { // the Service then has an address of its own
 			break
@@ -66,19 +70,29 @@ func (c *converter) checkPorts(s *service) {
 			c.warnOfWebPort(s, id)
 			continue
 		}
-		check(port.Port, port.Protocol, func(conflict portConflict) { c.refuse(key, conflict.remedy, "%s", conflict.message) })
+		if conflict := c.conflictOn(port.Port, id); conflict.message != "" {
+			c.refuse(key, conflict.remedy, "%s", conflict.message)
+		} else if isWebPort(id) {
+			c.warnOfWebPort(s, id)
+		}
 	}
 	if c.isGuest(s.node) {
 		return
 	}
 	for _, port := range s.container.Ports {
-		if port.HostPort != 0 && c.isOnNodeAddress(port.HostIP) {
-			check(port.HostPort, port.Protocol, func(conflict portConflict) { c.reportHostPort(s, port, conflict) })
+		if port.HostPort == 0 || !c.isOnNodeAddress(port.HostIP) {
+			continue
+		}
+		id := portID(port.HostPort, port.Protocol)
+		if conflict := c.conflictOnHost(port.HostPort, id); conflict.message != "" {
+			c.reportHostPort(s, port, conflict)
+		} else if isWebPort(id) {
+			c.warnOfWebPort(s, id)
 		}
 	}
 	if s.pod.Spec.HostNetwork { // whether it listens on the ports that it declares is unknown
 		for _, port := range s.declaredPorts() {
-			if conflict := c.conflictOn(port.Port, portID(port.Port, port.Protocol)); conflict.message != "" {
+			if conflict := c.conflictOnHost(port.Port, portID(port.Port, port.Protocol)); conflict.message != "" {
 				c.warn(warning.Unavailable, s.key("network_mode"), "%s; a service on the node's network must not listen on port %d", conflict.message,
 					port.Port)
 			}

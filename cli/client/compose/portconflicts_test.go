@@ -15,6 +15,7 @@ func TestPortConflicts(t *testing.T) {
 	cluster.Gateway = true
 	cluster.PeerPort = 7443
 	cluster.Ports = map[string]string{"5432/TCP": "infra/db-public"}
+	cluster.AwaitedPorts = map[string]string{"6379/TCP": "infra/cache-public"}
 	deployedOn := func(hostIP string) compose.Cluster {
 		with := cluster
 		with.Workloads = make([]compose.Workload, 1)
@@ -31,6 +32,8 @@ func TestPortConflicts(t *testing.T) {
 		{name: "mode host", compose: onHost("80"), cluster: cluster, refusals: []string{"--allow taken-port"}},
 		{name: "an address", compose: publish(`"192.0.2.1:80:80"`), cluster: cluster, refusals: gateway},
 		{name: "another project's port", compose: onHost("5432"), cluster: cluster, refusals: []string{"taken by Service infra/db-public"}},
+		{name: "a displaced Service", compose: onHost("6379"), cluster: cluster, refusals: []string{"taken by Service infra/cache-public"}},
+		{name: "a Service that waits holds no port of every node", compose: publish(`"6379:80"`), cluster: cluster},
 		{name: "a pool does not move a host port", compose: onHost("80"), cluster: pooled, refusals: gateway},
 		{name: "deployed", compose: onHost("80"), cluster: deployedOn(""), refusals: []string{"--allow taken-port"}},
 		{name: "deployed only on loopback", compose: onHost("80"), cluster: deployedOn("127.0.0.1"), refusals: gateway},

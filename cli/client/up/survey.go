@@ -255,7 +255,7 @@ func (t *target) hasAddressPool(ctx context.Context, served func() (*releaseapi.
 	})
 }
 
-// addPorts notes the ports that other projects have on the nodes' addresses.
+// addPorts notes the ports that other projects have on the nodes' addresses, or wait for.
 func (t *target) addPorts(cluster *compose.Cluster, balancers []corev1.Service) {
 	own := func(meta metav1.ObjectMeta) bool {
 		return meta.Namespace == t.namespace && meta.Labels[compose.ProjectLabel] == t.release
@@ -263,10 +263,15 @@ func (t *target) addPorts(cluster *compose.Cluster, balancers []corev1.Service) 
 	onNode := func(address string) bool {
 		return slices.ContainsFunc(cluster.Nodes, func(n compose.Node) bool { return slices.Contains(n.Addresses, address) })
 	}
-	cluster.Ports = map[string]string{}
+	cluster.Ports, cluster.AwaitedPorts = map[string]string{}, map[string]string{}
 	for _, service := range balancers {
-		if own(service.ObjectMeta) ||
-			!slices.ContainsFunc(service.Status.LoadBalancer.Ingress, func(in corev1.LoadBalancerIngress) bool { return onNode(in.IP) }) {
+		ports, addresses := cluster.Ports, service.Status.LoadBalancer.Ingress
+		switch {
+		case own(service.ObjectMeta):
+			continue
+		case len(addresses) == 0 && service.Spec.LoadBalancerClass == nil && !cluster.AddressPool:
+			ports = cluster.AwaitedPorts
+		case !slices.ContainsFunc(addresses, func(in corev1.LoadBalancerIngress) bool { return onNode(in.IP) }):
 			continue
 		}
 		holder := service.Namespace + "/" + service.Name
@@ -274,11 +279,12 @@ func (t *target) addPorts(cluster *compose.Cluster, balancers []corev1.Service) 
 			holder = "of another namespace"
 		}
 		for _, port := range service.Spec.Ports {
-			cluster.Ports[fmt.Sprintf("%d/%s", port.Port, port.Protocol)] = holder
+			ports[fmt.Sprintf("%d/%s", port.Port, port.Protocol)] = holder
 		}
 	}
 	cluster.Gateway = slices.ContainsFunc(cluster.Ingresses, func(ingress networkingv1.Ingress) bool {
-		return !own(ingress.ObjectMeta) &&
-			slices.ContainsFunc(ingress.Status.LoadBalancer.Ingress, func(in networkingv1.IngressLoadBalancerIngress) bool { return onNode(in.IP) })
+		isServed := slices.ContainsFunc(ingress.Status.LoadBalancer.Ingress,
+			func(in networkingv1.IngressLoadBalancerIngress) bool { return onNode(in.IP) })
+		return !own(ingress.ObjectMeta) && (isServed || releaseapi.AwaitsGateway(&ingress))
 	})
 }

@@ -43,6 +43,7 @@ func (s *session) facts(ctx context.Context, name string, hosts []string) (*rele
 	}
 	for _, service := range foreign.balancers {
 		visible := corev1.Service{ObjectMeta: s.visibleMeta(service.ObjectMeta)}
+		visible.Spec.LoadBalancerClass = service.Spec.LoadBalancerClass
 		visible.Status.LoadBalancer = service.Status.LoadBalancer
 		for _, port := range service.Spec.Ports {
 			visible.Spec.Ports = append(visible.Spec.Ports, corev1.ServicePort{Port: port.Port, Protocol: port.Protocol})
@@ -105,7 +106,7 @@ func (s *session) visibleMeta(meta metav1.ObjectMeta) metav1.ObjectMeta {
 }
 
 func (s *session) visibleIngresses(ingresses []networkingv1.Ingress, hosts []string) (all []networkingv1.Ingress) {
-	addressShown := false
+	addressShown, waiterShown := false, false
 	for _, ingress := range ingresses {
 		visible := networkingv1.Ingress{ObjectMeta: s.visibleMeta(ingress.ObjectMeta), Status: ingress.Status}
 		visible.Spec.IngressClassName = ingress.Spec.IngressClassName
@@ -122,9 +123,10 @@ func (s *session) visibleIngresses(ingresses []networkingv1.Ingress, hosts []str
 			visible.Annotations = map[string]string{releaseapi.SharedWithAnnotation: ""}
 		}
 		foreignAddress := ingress.Namespace != s.namespace && len(ingress.Status.LoadBalancer.Ingress) > 0
-		if len(visible.Spec.Rules) > 0 || ingress.Namespace == s.namespace || foreignAddress && !addressShown {
+		foreignWaiter := ingress.Namespace != s.namespace && releaseapi.AwaitsGateway(&ingress)
+		if len(visible.Spec.Rules) > 0 || ingress.Namespace == s.namespace || foreignAddress && !addressShown || foreignWaiter && !waiterShown {
 			all = append(all, visible)
-			addressShown = addressShown || foreignAddress
+			addressShown, waiterShown = addressShown || foreignAddress, waiterShown || foreignWaiter
 		}
 	}
 	return all

@@ -65,6 +65,12 @@ type Gateway struct {
 	LostPorts []int32 `json:"lostPorts,omitempty"`
 }
 
+// AwaitsGateway reports whether an Ingress of the built-in class has no address, as when host ports have displaced every gateway.
+func AwaitsGateway(ingress *networkingv1.Ingress) bool {
+	class := ingress.Spec.IngressClassName
+	return class != nil && *class == "shoal" && len(ingress.Status.LoadBalancer.Ingress) == 0
+}
+
 // RedirectAnnotation is on an Ingress that only redirects.
 const RedirectAnnotation = "nginx.ingress.kubernetes.io/permanent-redirect"
 
